@@ -97,7 +97,7 @@ def quorate_server(_quorate_ports: tuple[int, int], tmp_path: Path, monkeypatch:
         until = time.monotonic() + _START_TIMEOUT
         while not _is_ready(port):
             if server.poll() is not None or time.monotonic() > until:
-                pytest.fail(f"{program} doesn't start:\n{(tmp_path / 'quorate.log').read_text()}", pytrace=False)
+                pytest.fail(f"{program} failed to start:\n{(tmp_path / 'quorate.log').read_text()}", pytrace=False)
             time.sleep(0.01)
         with _testing.instead(address):
             yield address

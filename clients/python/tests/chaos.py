@@ -43,7 +43,7 @@ def chaotic_cluster(folder, environment, app):
         processes[name].wait()
 
     def has_worked(name):
-        return " begins: " in (folder / f"{name}.log").read_text().rpartition("(new process)")[2]
+        return " started, attempt " in (folder / f"{name}.log").read_text().rpartition("(new process)")[2]
 
     def keep_killing():
         with quorate.Client() as client:

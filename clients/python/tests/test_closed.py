@@ -48,7 +48,7 @@ def test_leases_are_kept_over_tls(closed, authority, client):
     holders = [quorate.AsyncClient(**way) for way in ways]
     # As a worker does it: before the first call, which fetches the CA.
     for holder in holders:
-        holder._leases.get().prepare()
+        holder._leases.get().start_worker(may_kill=False)
     holders = [quorate.Client._of(holder) for holder in holders]
     for holder in holders:
         wait_for_heartbeats(holder, client)
@@ -67,9 +67,11 @@ def test_an_open_cluster_requires_no_token(tmp_path, monkeypatch):
     with Server(tmp_path, is_closed=False) as server:
         with monkeypatch.context() as at_once:
             at_once.setattr(quorate._io.BlockingIO, "sleep", lambda *_: pytest.fail("the call is tried again"))
-            with pytest.raises(quorate.Unreachable, match=r"speaks no TLS, which a q1_ token requires\. Does the server have"):
+            with pytest.raises(
+                quorate.Unreachable, match=r"doesn't use TLS, which a q1_ token requires\. Does the server have"
+            ):
                 quorate.Client(server.address, patience=30).add(1)
-            with pytest.raises(quorate.Unreachable, match="speaks no TLS"):
+            with pytest.raises(quorate.Unreachable, match="doesn't use TLS"):
                 quorate.Client(server.address.replace("http:", "https:"), access_token="", patience=30).add(1)
         monkeypatch.delenv("QUEUE_ACCESS_TOKEN")
         client = quorate.Client(server.address)
@@ -146,7 +148,7 @@ def certificate(fault):
         ("future", False, r": this machine's clock is wrong: it says 2\d\d\d-"),
         ("other name", True, r"not valid for '127\.0\.0\.1'\. Use a name that the certificate has"),
         ("other CA", True, r"isn't from a trusted CA.* the client trusts the CAs in /.*\.pem\. .* or unset it"),
-        ("other CA", False, "isn't from the CA that the access token names. If a proxy ends HTTPS"),
+        ("other CA", False, "isn't from the CA that the access token names. If a proxy terminates TLS"),
         ("no intermediate", True, "without its intermediate CAs"),
         ("self-signed", True, "is self-signed"),
     ],

@@ -102,5 +102,5 @@ def test_a_failure_is_final_if_the_queue_gives_up(own_server, caplog, settings, 
 def test_an_outage_is_one_error(caplog, monkeypatch):
     monkeypatch.setattr(sys.modules["quorate.worker"], "_OUTAGE_AFTER", 0)
     with running(quorate.Worker(print, client=quorate.AsyncClient("127.0.0.1:1", patience=0))):
-        until(lambda: caplog.text.count("no jobs for now: no server answers at https://") >= 2)
+        until(lambda: caplog.text.count("retrying: can't connect to https://") >= 2)
     assert [it.exc_info[0] for it in caplog.records if it.levelname == "ERROR"] == [quorate.Unreachable]

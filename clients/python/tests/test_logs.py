@@ -2,9 +2,12 @@
 
 import logging
 import os
+import pickle
+import queue
 import subprocess
 import sys
 import threading
+from logging.handlers import MemoryHandler, QueueHandler, QueueListener
 
 import pytest
 from servers import until
@@ -113,3 +116,30 @@ def test_unfinished_lines_are_sent_without_splitting_tokens(pieces, expected):
         buffer.tick()
     buffer.end()
     assert "".join(it.text for it in buffer.take(1 << 20)) == expected
+
+
+def test_forwarded_records_are_redacted_and_late_lines_leave_no_gap(server, monkeypatch):
+    monkeypatch.setattr(sys, "stdout", sys.stdout)
+    monkeypatch.setattr(sys, "stderr", sys.stderr)
+    app, records, target = quorate.App(server.address, logs=True), queue.Queue(), logging.StreamHandler()
+    target.addFilter(lambda record: "password" not in record.msg)
+    loggers = [logging.Logger("queued"), logging.Logger("buffered")]
+    loggers[0].addHandler(QueueHandler(records))
+    loggers[1].addHandler(memory := MemoryHandler(10, target=target))
+
+    @app.task
+    def forward():
+        print("\x1b[31mred\x1b[0m")
+        for logger in loggers:
+            logger.warning("password")
+            logger.warning(logger.name)
+
+    with running(app.worker()):
+        (job := forward.add()).result(20)
+    assert app.client.logs(job.id) == "red\n"
+    assert pickle.loads(pickle.dumps(records.queue[0])).msg == "password"
+    (listener := QueueListener(records, target)).start()
+    listener.stop()
+    memory.flush()
+    until(lambda: "buffered" in app.client.logs(job.id))
+    assert app.client.logs(job.id) == "red\nqueued\nbuffered\n"

@@ -49,6 +49,8 @@ class Queue(ScriptedServer):
         """Return a status and what the API says with it."""
         if path == "/work/heartbeat":
             return 200, {"items": [{**it, "status": "extended"} for it in body["items"]], "lost": []}
+        if path == "/work/announce":
+            return 404, {"error": "not here", "code": "not_found"}
         self.heard.append((path, body))
         if path == "/work/claim_batch":
             return 200, {"items": self.claim(body, body["max"])}

@@ -51,7 +51,7 @@ def test_a_superseded_job_says_so(client, queue):
     [job] = client.claim(queue)
     client.add(2, queue=queue, unique="k", on_duplicate="replace")
     job.fail("down")
-    with pytest.raises(quorate.JobEnded, match="is cancelled: superseded by a newer job"):
+    with pytest.raises(quorate.JobEnded, match="was cancelled: superseded by a newer job"):
         old.result(20)
 
 

@@ -63,7 +63,7 @@ def test_a_wrong_time_fails_the_attempt(server, client, times):
 
     with running(quorate.Worker(work, "pause-wrong", client=quorate.AsyncClient(server.address))):
         error = client.add(queue="pause-wrong", max_attempts=1).wait(20).error
-    assert error.startswith(f"ValueError: {next(iter(times))} is ")
+    assert error.startswith(f"ValueError: {next(iter(times))} must be ")
 
 
 def test_a_pause_of_zero_is_none(client):

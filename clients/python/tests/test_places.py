@@ -94,6 +94,8 @@ def test_every_way_works_or_raises_at_once(server, place, tmp_path):
         finally:
             text = Path(log.name).read_text()
             said.update(json.loads(line) for line in text.splitlines() if line.startswith('["'))
-    wrong = {way: came for way, came in said.items() if ("the interpreter is ending" in came) != ((place, way) in REFUSED)}
+    wrong = {
+        way: came for way, came in said.items() if ("the interpreter is shutting down" in came) != ((place, way) in REFUSED)
+    }
     wrong |= {way: came for way, came in said.items() if came != "works" and (place, way) not in REFUSED}
     assert not wrong, text

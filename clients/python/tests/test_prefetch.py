@@ -157,7 +157,7 @@ def test_a_time_limit_frees_the_slot(server, client, queue, caplog):
             is_over.set()
     for job in [client.wait(it, 20) for it in begun.values()]:
         assert (job.state, job.attempt, "time limit" in job.error) == ("failed", 1, True)
-        assert f"{job.id} has exceeded its run_max, and its function goes on: other jobs get its slot" in caplog.text
+        assert f"{job.id} exceeded its run_max and is still running; freeing its slot" in caplog.text
 
 
 def test_a_tasks_limit_holds_in_a_process_that_may_not_read_jobs(server, client, queue, caplog):
@@ -171,14 +171,14 @@ def test_a_tasks_limit_holds_in_a_process_that_may_not_read_jobs(server, client,
     worker._is_replaced = True  # As with `--processes`.
     with running(worker):
         assert "`run_max` of its task" in job.wait(50).error
-    assert f"{job.id} has reached its run_max" in caplog.text
+    assert ") exceeded its run_max" in caplog.text
 
 
 def test_a_worker_in_a_notebook_never_ends_its_process(monkeypatch):
     app, owns = quorate.App("127.0.0.1:1"), []
     app.task(type="nothing")(lambda: None)
     monkeypatch.setattr(quorate.app, "set_schedules", lambda *_: None)
-    monkeypatch.setattr(quorate.app, "log_to_terminal", lambda: None)
+    monkeypatch.setattr(quorate.app, "log_to_terminal", lambda _: None)
     monkeypatch.setattr(quorate.Worker, "run", lambda worker: owns.append(worker._owns_process))
 
     async def cell():
@@ -193,5 +193,5 @@ def test_a_function_that_blocks_the_loop_beyond_its_limit_ends_the_worker(start,
     add_one = partial(client.add, {"what": "block"}, queue=queue, type="do", run_max=1, max_attempts=1)
     add_until_begun(add_one, lambda: select.select([worker.stdout], [], [], 0)[0], client)
     job, said = (it.decode().strip() for it in worker.communicate(timeout=60))
-    assert f"job {job} blocks its worker beyond its run_max" in said
+    assert f"job {job} exceeded its run_max and blocks its worker" in said
     assert (worker.returncode, client.wait(job, 20).state) == (-9, "failed")

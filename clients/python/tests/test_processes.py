@@ -299,8 +299,8 @@ def test_a_fresh_process_follows_a_leaked_thread_and_a_crash(start, tmp_path, ca
     assert leak.result(60) != crash.result(60)
     worker.terminate()
     assert worker.wait(20) == 0
-    [warning] = [line for line in capfd.readouterr().err.splitlines() if "another starts" in line]
-    assert "(exit code 3)" in warning
+    [warning] = [line for line in capfd.readouterr().err.splitlines() if "restarting in" in line]
+    assert "exited with code 3" in warning
 
 
 @pytest.mark.parametrize(("processes", "each", "told"), [(None, 1, "requires"), (1, 0, "at least 1")])
@@ -344,8 +344,8 @@ def test_the_command_starts_again_when_a_file_changes(start, tmp_path):
 @pytest.mark.parametrize(
     ("place", "told"),
     [
-        ("tusks:app", "there is no module tusks in "),
-        ("tasks:apps", "`tasks:apps` isn't a quorate.App, but `tasks:app` is one"),
+        ("tusks:app", "can't find the module tusks in "),
+        ("tasks:apps", "`tasks:apps` isn't a quorate.App; did you mean `tasks:app`?"),
         ("os:path", "`os:path` isn't a quorate.App"),
     ],
 )

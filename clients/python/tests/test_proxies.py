@@ -157,14 +157,14 @@ def test_a_worker_behind_nginx_keeps_its_job_through_a_restart(tmp_path):
 def test_what_to_set_behind_nginx_is_named(server, tmp_path):
     with nginx(tmp_path, server) as address:
         for path in ("", "/queue", "/other"):
-            with pytest.raises(quorate.Unreachable, match=r"If a proxy ends HTTPS there, set ca_file \(QUEUE_CA_FILE\)"):
+            with pytest.raises(quorate.Unreachable, match=r"If a proxy terminates TLS there, set ca_file \(QUEUE_CA_FILE\)"):
                 quorate.Client(address + path).get("a")
         trusted = AUTHORITY.file(tmp_path)
         assert quorate.Client(f"{address}/queue", ca_file=trusted).get("a") is None
         # Neither says that there is no such job.
         with pytest.raises(quorate.ApiError, match="A proxy must remove the prefix /kept"):
             quorate.Client(f"{address}/kept", ca_file=trusted).get("a")
-        with pytest.raises(quorate.ApiError, match=r"status 404 .* is it a server of the queue"):
+        with pytest.raises(quorate.ApiError, match=r"status 404 .* is this a Quorate server"):
             quorate.Client(address, ca_file=trusted).get("a")
 
 

@@ -69,7 +69,7 @@ def test_a_save_that_is_retried_for_long_warns_once(job, wire, caplog, monkeypat
         until(lambda: wire.verbs.count("save") > 3)
         wire.refusals.clear()
         assert saving.result(20) == 0
-    assert caplog.text.count("keeps trying") == 1
+    assert caplog.text.count("its steps, retrying") == 1
 
 
 def test_unknown_outcomes_are_retried(client, job, wire):

@@ -142,7 +142,7 @@ def test_a_worker_whose_only_token_is_revoked_ends(server, client, tmp_path):
             assert process.wait(30) == 1
             said = (tmp_path / f"{name}.log").read_text()
             assert said.splitlines()[-1].startswith("quorate: Unknown access token. It may have expired or been revoked."), said
-            assert not [it for it in ("Traceback", "another starts", secret_of(token)) if it in said], said
+            assert not [it for it in ("Traceback", "restarting in", secret_of(token)) if it in said], said
             client.cancel(job)
 
 
@@ -163,7 +163,7 @@ def test_a_worker_waits_a_moment_for_the_new_token(server, client, tmp_path, cap
             until(lambda: client.get(job.id).progress)
             server.revoke("same")
             file.write_text("")
-            until(lambda: "the access token is refused" in caplog.text)
+            until(lambda: "the access token was rejected" in caplog.text)
             file.write_text(server.new_token("same"))
         finally:
             ends.set()
@@ -251,11 +251,11 @@ def test_whitespace_around_a_token_is_ignored(server, way, tmp_path, monkeypatch
         ("QUEUE_ADDR", AUTHORITY.token, "isn't the address"),
         ("QUEUE_ADDR", "https://me:_h9Vd3Kf6Yp0LrNe5@localhost", "isn't the address"),
         ("QUEUE_ADDR", "https://localhost/?token=_h9Vd3Kf6Yp0LrNe5", "isn't the address"),
-        ("QUEUE_ACCESS_TOKEN", f"name\n{AUTHORITY.token}", "in one line"),
+        ("QUEUE_ACCESS_TOKEN", f"name\n{AUTHORITY.token}", "on one line"),
         # These would be sent in clear.
-        ("QUEUE_ACCESS_TOKEN", f'"{AUTHORITY.token}"', "damaged token"),
-        ("QUEUE_ACCESS_TOKEN", f"Bearer {AUTHORITY.token}", "damaged token"),
-        ("QUEUE_ACCESS_TOKEN", AUTHORITY.token[:9] + AUTHORITY.token[10:], "damaged token"),
+        ("QUEUE_ACCESS_TOKEN", f'"{AUTHORITY.token}"', "malformed token"),
+        ("QUEUE_ACCESS_TOKEN", f"Bearer {AUTHORITY.token}", "malformed token"),
+        ("QUEUE_ACCESS_TOKEN", AUTHORITY.token[:9] + AUTHORITY.token[10:], "malformed token"),
     ],
     ids=range(12),
 )

@@ -267,7 +267,7 @@ def test_what_is_wrong_in_an_argument_is_named(client):
     with pytest.raises(ValueError, match=r"payload\.a\.1"):
         client.add({"a": [0, nan]})
     for name in ("a\r\nDELETE /queues/mail HTTP/1.1\r\n", "a b", "a?wait_ms=1", "ä"):
-        with pytest.raises(quorate.InvalidArgument, match="work_id"):
+        with pytest.raises(quorate.InvalidArgument, match=r"^`id` must"):
             client.get(name)
         with pytest.raises(ValueError, match="isn't a call"):
             client.call("GET", f"/work/get/{name}" if "?" not in name else name)

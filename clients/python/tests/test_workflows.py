@@ -293,6 +293,25 @@ def test_a_drain_releases_the_job_before_its_next_step(app, client, workflow, mo
     assert (client.get(added.id).state, client.get(added.id).saved.steps) == ("pending", ["stop"])
 
 
+def test_the_drain_timeout_saves_what_a_shortage_has_left(app, client, workflow, wire):
+    is_behind, may_end = threading.Event(), threading.Event()
+
+    @workflow
+    def work():
+        current_job().step("a", int)
+        is_behind.set()
+        may_end.wait(20)
+
+    wire.refusals["save"] = SHORTAGE
+    with running(app.worker(drain=0)):
+        added = work.add()
+        assert is_behind.wait(20)
+        wire.refusals.clear()
+    until(lambda: client.get(added.id).state == "pending")
+    may_end.set()
+    assert client.saved(added.id).steps == {"a": 0}
+
+
 def test_a_shortage_keeps_the_job_in_its_slot_and_its_outcomes_in_order(app, client, workflow, wire):
     @workflow
     def work(fails):

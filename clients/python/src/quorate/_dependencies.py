@@ -86,7 +86,7 @@ async def dependencies(job: AsyncClaimed, named: Mapping[ArgumentKey, str]) -> d
             if found and not is_gone and (other is None or found.state == other.state):
                 other = found
         if other is None:
-            raise LookupError(f"the result of job {name} is gone")
+            raise LookupError(f"the result of job {name} is gone, because that job was deleted")
         others[position] = other
     return others
 

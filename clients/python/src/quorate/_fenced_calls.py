@@ -113,7 +113,7 @@ class FencedCalls:
 
     async def fail(self, why: str) -> NoReturn:
         """Fail the job for good, because each further attempt would stop at the same save."""
-        error = Refuse(f"it can't save its work: {why}")
+        error = Refuse(f"the job can't save its work: {why}")
         await self._finish("/work/fail", {"error": str(error), "retry": False}, "has failed", error)
 
     async def release(self, **fields: Any) -> NoReturn:
@@ -172,7 +172,7 @@ class FencedCalls:
         def on_retry(why: object) -> None:
             if not self._has_warned and monotonic() >= warns_at:
                 self._has_warned = True
-                log_for(self._job).warning("%s can't read or save its steps for now, and keeps trying: %s", self._job.id, why)
+                log_for(self._job).warning("job %s can't read or save its steps, retrying: %s", self._job.id, why)
 
         while True:
             self.check()

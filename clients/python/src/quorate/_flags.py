@@ -22,9 +22,14 @@ def add_worker_flags(worker: ArgumentParser) -> None:
     worker.add_argument(
         "--drain", type=float, metavar="SECONDS", help="let running jobs continue this long after Ctrl-C or SIGTERM"
     )
+    worker.add_argument("--exclude-queues", metavar="NAME,…", help="don't claim from these queues")
+    worker.add_argument("--burst", action="store_true", help="exit once no job is ready and none is running")
+    levels = ["debug", "info", "warning", "error", "critical"]
+    worker.add_argument("--log-level", type=str.lower, choices=levels, help="log this level and above (default: info)")
+    worker.add_argument("--liveness-file", metavar="PATH", help="touch this file every second, unless the worker is stuck")
 
 
 def worker_options(given: Mapping[str, Any]) -> dict[str, Any]:
     """Return the parsed flags as the arguments of `App.run`."""
-    queues = [name.strip() for name in (given["queues"] or "").split(",") if name.strip()]
-    return {name: given[name] for name in ("processes", "jobs_per_process", "concurrency", "drain")} | {"queues": queues}
+    names = "processes", "jobs_per_process", "concurrency", "drain", "burst", "log_level", "liveness_file"
+    return {name: given[name] for name in names} | {name: given[name] or () for name in ("queues", "exclude_queues")}

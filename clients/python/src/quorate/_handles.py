@@ -23,6 +23,7 @@ from ._io import IOBackend
 from ._json import encoded
 from ._leases import Leases
 from ._logs import log_failure
+from ._options import checks_options, points_to, warn_ignored
 from ._results import with_note
 from ._saved_values import loaded, loaded_message
 from ._servers import Settings
@@ -72,9 +73,20 @@ class ClientProtocol(Protocol):
 def check_progress(progress: Any) -> None:
     """Raise `ValueError` or `TypeError` for what no server takes as progress."""
     if len(encoded(progress)) > _PROGRESS_MAX:
-        raise ValueError("a progress has at most 256 KiB of JSON")
+        raise ValueError("progress must be at most 256 KiB of JSON")
 
 
+points_to_handle = points_to(
+    {
+        "get return_value": "`job.result(timeout=10)`",
+        "state status get_status ready successful failed": "`app.client.get(job.id).state`",
+        "revoke cancel": "`app.client.cancel(job.id)`",
+        "task_id": "`job.id`",
+    }
+)
+
+
+@points_to_handle
 class AsyncAdded:
     """A job that was added."""
 
@@ -134,6 +146,9 @@ class AsyncClaimed:
     _is_replay_check = False
     #: Whether its next step or checkpoint releases it, because its worker is stopping.
     _is_draining = False
+    #: Whether the log omits its start and end, because the worker has no task for it.
+    _is_quiet = False
+    _was_released = False
     #: Whether its `print` and its log records go into its output, and how many bytes that has.
     _captures, _output_bytes = False, 0
 
@@ -167,7 +182,7 @@ class AsyncClaimed:
     def dependencies(self) -> list[Dependency]:
         """What has become of the jobs that it depends on. Only a claim with `dependencies=True` asks for it."""
         if "dependencies" not in self._raw:
-            raise AttributeError("a worker that wants to know the dependencies of its jobs says so: dependencies=True")
+            raise AttributeError("`job.dependencies` requires dependencies=True on the worker or the claim")
         return [
             Dependency(it["work_id"], it["state"], it.get("result"), it.get("omitted", False))
             for it in self._raw["dependencies"]
@@ -234,6 +249,7 @@ class AsyncClaimed:
             body["unstarted"] = True
         async with nullcontext() if self._workflow is None else self._workflow.releasing():
             await self._end("/work/release", body)
+        self._was_released = True
 
     def progress(self, progress: Any) -> None:
         """Report how far the job is: any JSON of up to 256 KiB."""
@@ -299,9 +315,10 @@ class AsyncClaimed:
     async def _wait_for(self, name: str, timeout: Seconds | None, type: Any, **fields: Any) -> Any:
         over = await self._use_steps().wait(name, None if timeout is None else milliseconds("timeout", timeout), **fields)
         if over["status"] == "timed_out":
-            raise WaitTimedOut(f"the {'message for' if fields else 'signal'} {name!r} didn't come in time")
+            raise WaitTimedOut(f"timed out waiting for the {'message for' if fields else 'signal'} {name!r}")
         return loaded(over["value"], type)
 
+    @checks_options
     def options(self, *, max_attempts: int | None = None, result: bool = True) -> AsyncStepOptions:
         """Set options for a workflow's step: `job.options(max_attempts=5).step(…)`. With `result=False`, it returns `None`."""
         return AsyncStepOptions(self._use_workflow("options"), max_attempts, result)
@@ -472,6 +489,8 @@ class AsyncClaimed:
         body: dict[str, Any] = {"error": self._masked(error) if isinstance(error, str) else error, "retry": retry}
         if retry and retry_in is not None:
             body["retry_in_ms"] = milliseconds("retry_in", retry_in)
+        elif retry_in is not None:
+            warn_ignored("retry_in", "with `retry=False`, no attempt follows")
         return (body if self._workflow is None else self._workflow.as_failure(body)) | as_pause(pause_share)
 
     def _masked(self, text: str) -> str:
@@ -487,7 +506,7 @@ class AsyncClaimed:
             return
         self._has_timed_out, self.lost = at_limit, why
         if at_limit:
-            log_failure(self, "has reached its run_max", TimeoutError(f"{self.type}: the time limit (`run_max`) was reached"))
+            log_failure(self, "exceeded its run_max", TimeoutError(f"{self.type}: the time limit (`run_max`) was reached"))
         if self._on_lose is not None:
             self._on_lose()
 
@@ -501,7 +520,7 @@ class AsyncClaimed:
         """Have the heartbeat process release a worker's job."""
         if not self.is_settled and self.lost is None:
             # A thread marks the job as begun before it checks `is_settled`. So a job that still waits after this never begins.
-            self.is_settled = True
+            self.is_settled = self._was_released = True
             is_waiting = self._leases.shared.run_states[self._slot] == self.token
             self._leases.requeue(self.token, {"reason": reason, "unstarted": is_waiting})
 

@@ -13,6 +13,7 @@ sources that `_leases` names, without the rest of the package.
           {"end": ["job", 17, {…}]}            with the `error` of a failed attempt, or the fields of a release
           {"output": ["job", 17, "text", 0]}   what the job has printed, after that many bytes
           {"flush": true}                      comes back as the echo 0 once the output of ended jobs is sent
+          {"workers": 1}                       how many workers run; comes back as the echo -1 once a heartbeat waits
           {"may_kill": true}                   the process only works on jobs, and ends when one blocks it beyond its limit
     out:  {"lost": 17, "why": "lost", "at_limit": false}    why: lost, cancel_requested or expired
           {"overdue": 17}                      the function still runs after the job's time limit
@@ -37,7 +38,7 @@ from functools import partial
 from typing import IO, Any
 from urllib.parse import quote
 
-from ._background import BackgroundCall
+from ._background import POLL_INTERVAL, BackgroundCall
 from ._clock import monotonic
 from ._heartbeat_connection import ConnectionSettings, HeartbeatConnection
 from ._output_sender import OutputSender
@@ -54,11 +55,13 @@ _LONG_POLL_AFTER = 0.05
 _WAIT_FRACTION, _WAIT_MAX = 1 / 4, 20.0
 #: How long the servers go without such calls after one has refused them: it is of an earlier release, s.
 _UNSUPPORTED_RETRY_DELAY = 60.0
+#: The pause after an idle worker's heartbeat has failed, and between two searches for the program `queue`, s.
+_IDLE_RETRY_DELAY, _GOSSIP_RETRY_DELAY = 0.5, 10.0
 #: The most leases of one request.
 _ITEMS_MAX = 1000
 #: Refusals repeat, so they are dropped while this many events wait for the client.
 _REFUSALS_MAX = 1000
-#: How long a dead worker's last heartbeat has to reach a server, s. If it doesn't, the leases just expire.
+#: How long a dead worker's last heartbeat has to reach a server once it is sent, s. If it doesn't, the leases just expire.
 _LAST_HEARTBEAT_DELAY = 0.2
 
 #: How often the shared memory is read, and how often the claim of a blocked worker is repeated, s.
@@ -75,7 +78,7 @@ _RETRY_TIMEOUT, _SHUTDOWN_TIMEOUT = 30.0, 5.0
 _STDERR_TIMEOUT = 1.0
 
 _DIED = "the worker's process ended before the job did: it was killed, crashed, or ran out of memory"
-_KILLED = "the worker's process was ended, because another job blocked it beyond its time limit"
+_KILLED = "the worker's process was killed, because another job exceeded its time limit and blocked it"
 _GONE = "the worker's process ended"
 #: The reason for the release of a job that waited too long for a slot.
 BUSY = "the worker was busy"
@@ -136,6 +139,10 @@ class Heartbeater:
             _RequestPool(access),
         )
         self._may_kill = self._has_killed = False
+        #: Whether a heartbeat waits even without jobs, and whether such a call has ever ended.
+        self._expects_jobs = self._has_polled = False
+        #: Losses that the servers reported before the worker named the job.
+        self._early_losses: deque[tuple[int, str]] = deque(maxlen=_ITEMS_MAX)
         self._gives_up_at = _NEVER
         #: Events that wait for the pipe. Apart from refusals, each is for a job or a command of the client.
         self._unwritten: queue.SimpleQueue[Message] = queue.SimpleQueue()
@@ -196,10 +203,13 @@ class Heartbeater:
         now = monotonic()
         with self._changed:
             self._may_kill = command.get("may_kill", self._may_kill)
+            self._expects_jobs = bool(command.get("workers", self._expects_jobs))
             for fields in command.get("hold", ()):
                 lease = _Lease(*fields)
                 lease.ends_at, lease.due_at = lease.since + lease.seconds, lease.since + lease.seconds * _RENEW_FRACTION
                 self._leases[lease.token] = lease
+            if self._early_losses and "hold" in command:
+                self._lose([it for it in self._early_losses if it[0] in self._leases])
             for token in command.get("drop", ()):
                 self._leases.pop(token, None)
             if command.get("saves") in self._leases:
@@ -209,11 +219,17 @@ class Heartbeater:
                 if (held := self._leases.get(token)) is not None:
                     held.progress, held.has_progress, held.due_at = progress, True, now
             self._changed.notify_all()
+        if command.get("workers"):
+            self._requests.add(self._confirm_long_poll)
         if "end" in command:
             self._end(*command["end"])
         if "echo" in command:
             # Only this thread sends progress, so none is on its way.
             self._emit({"echo": command["echo"]})
+
+    def _confirm_long_poll(self, _: HeartbeatConnection) -> None:
+        _wait_until(lambda: self._has_polled or not self._expects_jobs or self._long_polls.sent_at < _NEVER)
+        self._emit({"echo": -1})
 
     def _beat(self) -> None:
         """Extend what is due, and what soon will be."""
@@ -248,9 +264,10 @@ class Heartbeater:
         if has_saves:
             # A reported failure always counts, but a lost attempt that has advanced doesn't. The servers end the remaining
             # leases when the end of this process cuts a waiting heartbeat.
-            connection, waits = HeartbeatConnection(self._access), {"wait_ms": round(_WAIT_MAX * 1000)}
-            threading.Thread(target=self._extend, args=(connection, [], waits, _WAIT_MAX), daemon=True).start()
-            time.sleep(_LAST_HEARTBEAT_DELAY)
+            with self._changed:
+                self._expects_jobs = True
+                self._changed.notify_all()
+            _wait_until(lambda: self._long_polls.sent_at + _LAST_HEARTBEAT_DELAY < monotonic())
 
     def _end(self, job: str, token: int, end: Message) -> None:
         """Have a job requeued: as a failed attempt if `end` has an `error`, else by a release."""
@@ -285,7 +302,7 @@ class Heartbeater:
 
     def _monitor_loop(self) -> None:
         """Requeue the jobs that wait too long, and watch the functions that run too long."""
-        repeated_at = 0.0
+        repeated_at = gossip_at = 0.0
         while self._gives_up_at == _NEVER:
             time.sleep(_POLL_INTERVAL)
             now = monotonic() - MARGIN
@@ -296,6 +313,9 @@ class Heartbeater:
                 self._lost = {token: it for token, it in self._lost.items() if self._is_running(it)}
                 limited = [it for it in self._leases.values() if it.task_limit and it.begins_by + it.task_limit < now]
                 lost = list(self._lost.values())
+                if self._gossip is None and now > gossip_at and self._long_leases():
+                    gossip_at = now + _GOSSIP_RETRY_DELAY
+                    self._gossip_start.start()
             for lease in [*limited, *lost]:
                 if not lease.was_asked and lease.limit_at == _NEVER and self._is_running(lease):
                     lease.was_asked = True
@@ -341,8 +361,8 @@ class Heartbeater:
             self._emit({"overdue": lease.token})
         elif now > lease.notified_at + _FREE_SLOT_TIMEOUT and self._is_running(lease):
             lease.slot = None
-            then = f"process {self._parent} is killed" if self._may_kill else "no other job runs until it returns"
-            _print(f"quorate: ERROR: job {lease.job} blocks its worker beyond its run_max: {then}\n")
+            then = f"killing process {self._parent}" if self._may_kill else "no other job runs until it returns"
+            _print(f"quorate: ERROR: job {lease.job} exceeded its run_max and blocks its worker; {then}\n")
             if self._may_kill and self._gives_up_at == _NEVER:
                 self._has_killed = True
                 with suppress(OSError):
@@ -375,30 +395,30 @@ class Heartbeater:
     def _start_gossip(self) -> None:
         self._gossip = self._gossip or _gossip(self._access, self._node_id)
 
-    def _long_poll_loop(self) -> None:
-        """While there is a job that isn't short, have a call wait at a server: it says at once what becomes of the job.
+    def _long_leases(self) -> list[_Lease]:
+        before = monotonic() - _LONG_POLL_AFTER
+        return [it for it in self._leases.values() if it.since <= before][:_ITEMS_MAX]
 
-        The open connection also tells the servers that the worker lives.
+    def _long_poll_loop(self) -> None:
+        """While a worker runs or a job isn't short, have a call wait at a server: it says at once which jobs are lost.
+
+        The open connection also tells the servers that the worker lives. It covers jobs that are claimed later, too.
         """
         while True:
             with self._changed:
-                while not self._leases or self._is_beating:
-                    self._changed.wait()
-                oldest = min(lease.since for lease in self._leases.values())
-                if (early := oldest + _LONG_POLL_AFTER - monotonic()) > 0:
-                    self._changed.wait(early)
-                    continue
-                held = list(self._leases.values())[:_ITEMS_MAX]
+                while not self._expects_jobs and (self._is_beating or not self._long_leases()):
+                    self._changed.wait(_LONG_POLL_AFTER if self._leases else None)
+                held, begun = [] if self._is_beating else self._long_leases(), monotonic()
                 for lease in held:
-                    lease.postpone_heartbeat(monotonic())
-            if self._gossip is None:
-                self._gossip_start.start()
-            waits = min(_WAIT_MAX, *(lease.seconds * _WAIT_FRACTION for lease in held))
+                    lease.postpone_heartbeat(begun)
+            waits = min([_WAIT_MAX, *(lease.seconds * _WAIT_FRACTION for lease in held)])
             knows = self._extend(self._long_polls, held, {"wait_ms": round(waits * 1000)}, waits)
             with self._changed:
+                self._has_polled = True
                 self._changed.notify_all()
-            # A server that stops responds early.
-            time.sleep(_LONG_POLL_AFTER if knows else _UNSUPPORTED_RETRY_DELAY)
+                # A server that stops responds at once.
+                self._changed.wait_for(lambda: self._leases, begun + _IDLE_RETRY_DELAY - monotonic())
+            time.sleep(max(begun + _LONG_POLL_AFTER - monotonic(), 0) if knows else _UNSUPPORTED_RETRY_DELAY)
 
     def _extend(self, connection: HeartbeatConnection, leases: list[_Lease], more: Message, waits: float = 0) -> bool:
         """Send a heartbeat, and take note of what is lost. `False`: the server doesn't know such calls."""
@@ -424,7 +444,7 @@ class Heartbeater:
                     if lease.ends_at <= monotonic():
                         lost.append((lease.token, "expired"))
             else:
-                for lease, sent, item in zip(leases, items, response[1]["items"], strict=True):
+                for lease, sent, item in zip(leases, items, response[1].get("items", ()), strict=True):
                     if item.get("status") == "extended":
                         # There may be newer progress already.
                         lease.has_progress &= "progress" not in sent or lease.progress is not sent["progress"]
@@ -435,7 +455,8 @@ class Heartbeater:
                             lease.limit_at = now + left
                     else:
                         lost.append((lease.token, item.get("status", "lost")))
-                lost += [(item["token"], item["status"]) for item in response[1].get("lost", ())]
+                for item in response[1].get("lost", ()):
+                    (lost if item["token"] in self._leases else self._early_losses).append((item["token"], item["status"]))
         self._lose(lost)
         if response is not None and response[0] == 401 and self._unwritten.qsize() < _REFUSALS_MAX:
             self._emit({"refused": response[1]})
@@ -476,6 +497,12 @@ class _RequestPool:
                 sys.excepthook(*sys.exc_info())
             finally:
                 self._waiting.task_done()
+
+
+def _wait_until(condition: Callable[[], bool]) -> None:
+    deadline = monotonic() + _SHUTDOWN_TIMEOUT
+    while not condition() and monotonic() < deadline:
+        time.sleep(POLL_INTERVAL)
 
 
 def _print(text: str) -> None:

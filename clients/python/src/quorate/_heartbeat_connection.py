@@ -1,4 +1,4 @@
-"""The heartbeat process's connections to the servers. This file imports only `_token`, `_pins`, `_resolver` and `_version`."""
+"""The heartbeat process's connections to the servers. This file imports only modules that `_leases` names."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Any
 from urllib.parse import SplitResult, urlsplit
 
+from ._clock import monotonic
 from ._pins import PATH, TrustStore, name_of, unverified
 from ._resolver import WAIT_MAX, Resolver, host_named
 from ._token import REFUSALS, AccessToken
@@ -40,6 +41,8 @@ class HeartbeatConnection:
         self._token = access.token.current
         self._connection: http.client.HTTPConnection | None = None
         self._resolver = Resolver(access.servers)
+        #: When the request was sent whose response is awaited; infinite without one.
+        self.sent_at = float("inf")
 
     def call(self, path: str, body: dict[str, Any] | None = None, waits: float = 0) -> tuple[int, dict[str, Any]] | None:
         """Ask each server once, again if the token was replaced, and return a status with its response; `None` for none.
@@ -82,7 +85,11 @@ class HeartbeatConnection:
         connection.sock.settimeout(_RESPONSE_TIMEOUT + waits)
         headers = {"User-Agent": USER_AGENT} | ({"Authorization": f"Bearer {self._token}"} if self._token else {})
         connection.request("POST" if body else "GET", path, body or None, headers)
-        return connection.getresponse()
+        self.sent_at = monotonic()
+        try:
+            return connection.getresponse()
+        finally:
+            self.sent_at = float("inf")
 
     def _connect(self, server: SplitResult) -> http.client.HTTPConnection:
         if not (server.scheme == "https" or self._token.pin):

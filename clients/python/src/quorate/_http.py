@@ -49,7 +49,7 @@ class ResponseParser:
             return self._read()
         except (ValueError, IndexError):
             start = bytes(self._received[:60]).decode("latin-1")
-            raise WrongServerError(f"it answers with {start!r}, which isn't HTTP") from None
+            raise WrongServerError(f"the server responded with {start!r}, which isn't HTTP") from None
 
     def end(self) -> Response:
         """Return a response whose body ends with the connection (RFC 9112 §6.3). Raises `ConnectionError` if truncated."""

@@ -21,7 +21,7 @@ from ._clock import monotonic
 from ._context import _current, running_job
 from ._failures import failure
 from ._fenced_calls import WAITS
-from ._handles import AsyncAdded, AsyncClaimed, check_progress
+from ._handles import AsyncAdded, AsyncClaimed, _without_payload, check_progress
 from ._hooks import has_django
 from ._ids import new_id
 from ._inline_replay import ReplayCheck, ReplayError
@@ -72,13 +72,14 @@ class InlineClient(AsyncClient):
     def __init__(
         self,
         function_for: Callable[[AsyncClaimed], Callable[[Any], Any]],
+        on_failure: Callable[[Job, BaseException], None],
         *,
         run: bool,
         signals: Mapping[str, Any],
         messages: Sequence[tuple[str, Any]],
     ) -> None:
         self._set_up(Settings((), AccessToken(""), TrustStore.of(None), 30.0, 3.0), None)
-        self._function_for, self._runs = function_for, run
+        self._function_for, self._on_failure, self._runs = function_for, on_failure, run
         self._jobs: dict[str, Job] = {}
         self._saves: dict[str, InlineSaves] = defaultdict(lambda: InlineSaves(signals, messages))
         #: What a repeated add must match, by id.
@@ -92,7 +93,7 @@ class InlineClient(AsyncClient):
         #: The jobs as they were added.
         self.added: list[Job] = []
 
-    async def add(self, payload: Any = None, **options: Unpack[JobOptions]) -> AsyncAdded:
+    async def _add(self, payload: Any, options: JobOptions) -> AsyncAdded:
         """Do a job, without pauses between its attempts. The outermost add raises the error of a last attempt."""
         new = self._record([raw := _as_job(payload, options)])
         if new and self._runs:
@@ -105,7 +106,9 @@ class InlineClient(AsyncClient):
         for raw in jobs:
             name, content = raw["work_id"], _content(raw)
             if self._contents.get(name, contents.setdefault(name, content)) != content:
-                raise IdConflict(409, {"error": f"job {name} exists with other content", "code": "id_conflict"})
+                raise IdConflict(
+                    409, {"error": f"job {name} already exists with different content; use another `id`", "code": "id_conflict"}
+                )
             for other in raw.get("depends_on", ()):
                 if other not in self._jobs and not any(it["work_id"] == other != name for it in jobs):
                     raise invalid("depends_on", f"names the job {other}, which is unknown within `inline()`")
@@ -215,7 +218,7 @@ class InlineClient(AsyncClient):
         until = inf if timeout is None else monotonic() + milliseconds("timeout", timeout) / 1000
         while self._running and running_job() is None and not self._jobs[id].has_ended:
             if monotonic() >= until:
-                raise TimeoutError(f"job {id} hasn't ended yet")
+                raise TimeoutError(f"job {id} is still running")
             await self._io.sleep(0.01)
         if not (job := self._jobs[id]).has_ended:
             raise QuorateError(f"job {id} can't end: it waits for the caller, or `inline(run=False)` has only recorded it")
@@ -241,6 +244,8 @@ class InlineClient(AsyncClient):
                         raw, attempt = {**raw, "progress": job._progress}, job._attempts_used
                         continue
                 if not job.is_snoozed and (job._failure is None or job._is_final(job._failure)):
+                    if job._failure is not None:
+                        self._on_failure(job.job, job._failure)
                     end = {"state": "completed", "result": json.loads(text) if len(text) <= RESULT_MAX else cut(result)}
                     return Job.of({**raw, **end, **job.end, "attempt": attempt, "progress": job._progress})
             except ReplayError:
@@ -249,6 +254,7 @@ class InlineClient(AsyncClient):
                 if job._is_replay_check:
                     raise replay.changed_result(f"raised {error!r:.200}") from error
                 if chain.is_endless or (job._is_final(error) and not job.is_snoozed):
+                    self._on_failure(job.job, error)
                     raise
             raw = {**raw, "progress": job._progress}
             snoozes += job.is_snoozed
@@ -383,11 +389,11 @@ class InlineJob(AsyncClaimed):
         if self._check is not None:
             await self._check(self, result)
         if len(text := encoded(result)) > RESULT_MAX:
-            raise TooLarge(413, {"error": "a result has at most 256 KiB of JSON", "code": "payload_too_large"})
+            raise TooLarge(413, {"error": "a result must be at most 256 KiB of JSON", "code": "payload_too_large"})
         if self.is_late:
             return
         client = cast(InlineClient, self._client)
-        new = client._record([_as_job(it.get("payload"), {**it, "payload": None}) for it in then])
+        new = client._record([_as_job(it.get("payload"), _without_payload(it)) for it in then])
         self.end, self.is_settled = {"state": "completed", "result": json.loads(text)}, True
         for job in new:
             await client._start(job)

@@ -127,9 +127,9 @@ def _handshake() -> Iterator[None]:
     try:
         yield
     except TimeoutError:
-        raise HandshakeError("it doesn't answer the TLS handshake") from None
+        raise HandshakeError("the TLS handshake timed out") from None
     except (ConnectionError, ssl.SSLEOFError, ssl.SSLZeroReturnError, ssl.SSLSyscallError):
-        raise HandshakeError("it closed the connection during the TLS handshake") from None
+        raise HandshakeError("the server closed the connection during the TLS handshake") from None
 
 
 class BlockingIO:

@@ -83,20 +83,29 @@ class Leases:
         self.on_overdue: set[Callable[[int], object]] = set()
         self.shared = SharedRunStates.create()
         self._free_claims = self.shared.claims[::-1]
-        self._may_kill = False
+        self._may_kill, self._workers = False, 0
         self._echoes: dict[int, threading.Event] = {}
         self._process, self._is_writing = os.getpid(), False
         #: Whether any job has had output.
         self.has_output = False
 
-    def prepare(self, *, may_kill: bool = False) -> None:
-        """Start the heartbeat process, which takes a moment, before there is a job to hold.
+    def start_worker(self, *, may_kill: bool) -> threading.Event:
+        """Keep a heartbeat waiting at a server, which then notices this process's death. The event is set once it waits.
 
-        With `may_kill` it ends this process when a job blocks it beyond its time limit.
+        With `may_kill`, the heartbeat process ends this process when a job blocks it beyond its time limit.
         """
         with self._lock:
-            self._may_kill = may_kill
-            self._send({"may_kill": may_kill})
+            self._may_kill, self._workers = may_kill, self._workers + 1
+            is_waiting = self._echoes.setdefault(-1, threading.Event())
+            self._send({"may_kill": may_kill, "workers": self._workers})
+            return is_waiting
+
+    def stop_worker(self, *, may_kill: bool) -> None:
+        """Undo `start_worker`, and tell the heartbeat process which jobs have ended."""
+        with self._lock:
+            self._may_kill, self._workers = self._may_kill and not may_kill, self._workers - 1
+            if self._commands is not None:
+                self._send({"may_kill": self._may_kill, "workers": self._workers})
 
     @contextmanager
     def claims(self) -> Iterator[PendingClaim]:
@@ -203,6 +212,7 @@ class Leases:
         if self._commands is None:
             self._start()
             command |= {"hold": [fields for fields, _ in self._held.values()], "may_kill": self._may_kill}
+            command["workers"] = self._workers
         if (addresses := known_addresses()) != self._addresses:
             self._addresses = command["addresses"] = addresses
         dropped, self._dropped = self._dropped, []
@@ -268,14 +278,14 @@ class Leases:
                 self._commands = None
                 # Python itself doesn't start in that way, in an environment of its own.
                 self._uses_thread = monotonic() - self._started_at < _START_TIMEOUT
-                if self._held:
+                if self._held or self._workers:
                     self._send({})
 
 
 def _refuse_at_exit() -> None:
     if sys.is_finalizing():
         # A thread would never begin, and Python waits for it.
-        raise RuntimeError("the interpreter is ending, and can hold no jobs any more: claim them earlier")
+        raise RuntimeError("can't claim jobs while the interpreter is shutting down; claim them earlier")
 
 
 def _program() -> tuple[str, dict[str, str]] | None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import sys
 import traceback
 from contextlib import suppress
 from contextvars import copy_context
@@ -58,12 +59,28 @@ def without_tokens(job: Any, error: BaseException) -> BaseException:
     return error if job._masked(shown) == shown else QuorateError(described(error, job._masked))
 
 
+def log_startup(text: str) -> None:
+    """Log a worker's first line. It goes to stderr if the program hasn't set up `logging`."""
+    if log.logger.hasHandlers() or log.logger.level > logging.INFO:
+        log.info("%s", text)
+    else:
+        with suppress(AttributeError, OSError, ValueError):
+            sys.stderr.write(f"quorate: {text}\n")
+
+
+def log_started(job: Any) -> None:
+    """Log the start of an attempt."""
+    job._is_quiet = False
+    if log.isEnabledFor(logging.INFO):
+        log_for(job).info("job %s (%s) started, attempt %d", job.id, job.type, job.attempt)
+
+
 def log_failure(job: Any, what: str, error: BaseException) -> None:
     """Log a failed attempt as a warning, or as an error with its exception if no attempt follows."""
     enable_logger()
     text = described(error, job._masked)
     if not job._is_final(error):
-        log_for(job).warning("%s %s: %s", job.id, what, text)
+        log_for(job).warning("job %s (%s) %s: %s", job.id, job.type, what, text)
         return
 
     def write() -> None:
@@ -72,8 +89,10 @@ def log_failure(job: Any, what: str, error: BaseException) -> None:
             try:
                 listener(shown)
             except Exception:
-                log_for(job).exception("%s: an integration couldn't report the failure", job.id)
-        log_for(job).error("%s %s, and won't be retried: %s", job.id, what, text.partition("\n")[0], exc_info=shown)
+                log_for(job).exception("job %s: an integration couldn't report the failure", job.id)
+        log_for(job).error(
+            "job %s (%s) %s, and won't be retried: %s", job.id, job.type, what, text.partition("\n")[0], exc_info=shown
+        )
 
     context = copy_context() if job._log_context is None else job._log_context.copy()
     if job._log_thread is None:
@@ -82,9 +101,23 @@ def log_failure(job: Any, what: str, error: BaseException) -> None:
         job._final_log = job._log_thread.submit(lambda: context.run(write))
 
 
-def log_to_terminal() -> None:
-    """Show what a worker does, unless the program has set up `logging` itself."""
+class _TerminalFormatter(logging.Formatter):
+    """Puts the job's id before a task's own records. The worker's messages already name their job."""
+
+    def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802
+        job = "" if record.name == "quorate" else f"[{getattr(record, 'job', '-')}] "
+        return f"{self.formatTime(record)} {record.levelname} {job}{record.message}"
+
+
+def log_to_terminal(level: int | str | None = None) -> None:
+    """Show what a worker does, unless the program has set up `logging` itself. A `level` always applies to its own logger."""
     enable_logger()
+    if level is not None:
+        log.setLevel(level := level.upper() if isinstance(level, str) else level)
     handler = logging.StreamHandler()
+    handler.setLevel(level or logging.NOTSET)
     handler.addFilter(JobIdFilter())
-    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s [%(job)s] %(message)s", handlers=[handler])
+    handler.setFormatter(_TerminalFormatter())
+    logging.basicConfig(level=level or logging.INFO, handlers=[handler])
+    if handler in logging.root.handlers:
+        handler.name = "quorate"

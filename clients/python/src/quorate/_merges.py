@@ -1,4 +1,4 @@
-"""Warnings about merged adds that may not do what their caller meant."""
+"""Warnings about adds that may not do what their caller meant."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import Any
 
 from ._clock import monotonic
 from ._logs import log
+from .errors import with_option_names
 
 #: The shortest time between two warnings of one kind, s.
 _WARNING_INTERVAL = 60.0
@@ -20,9 +21,12 @@ class MergeWarnings:
         self._warned_at: dict[str, float] = {}
 
     def hint(self, response: Mapping[str, Any]) -> None:
-        """Pass on the server's hint about a merged add."""
-        if response.get("duplicate") and (hint := response.get("hint")):
-            self._throttled("%s", hint)
+        """Pass on the server's hint about an add: a merge that loses something, or a job that expires before it is due."""
+        if hint := response.get("hint"):
+            if response.get("duplicate"):
+                self._throttled("%s", hint)
+            else:
+                self._throttled("enqueued job %s", f"{response['work_id']}: {with_option_names(hint)}")
 
     def merged_into_caller(self, id: str) -> None:
         """Warn that a job's add was merged into the job itself."""

@@ -36,7 +36,7 @@ class OutputBuffer:
     """Turns what a job prints into plain, masked chunks, and keeps the newest of them."""
 
     def __init__(self, job: str, offset: int, mask: Callable[[str], str]) -> None:
-        self.job, self._end, self._mask = job, offset, mask
+        self.job, self.offset, self._mask = job, offset, mask
         self._line, self._allowance = "", 0
         self.chunks: list[Chunk] = []
         #: The bytes in `chunks`.
@@ -82,12 +82,12 @@ class OutputBuffer:
         text = self._mask(plain(text))
         for at in range(0, len(text), _CHUNK_MAX):
             part = text[at : at + _CHUNK_MAX]
-            start, self._end = self._end, self._end + len(part.encode())
-            self.size += self._end - start
+            start, self.offset = self.offset, self.offset + len(part.encode())
+            self.size += self.offset - start
             if self.chunks and self.chunks[-1].end == start and len(self.chunks[-1].text) + len(part) <= _CHUNK_MAX:
                 start, _, before = self.chunks.pop()
                 part = before + part
-            self.chunks.append(Chunk(start, self._end, part))
+            self.chunks.append(Chunk(start, self.offset, part))
             while self.size > _BYTES_MAX:
                 lost = self.chunks.pop(0)
                 self.size -= lost.end - lost.start
@@ -95,7 +95,7 @@ class OutputBuffer:
     def take(self, bytes_max: int) -> list[Chunk]:
         """Remove the chunks of the next piece. After the attempt's end the newest go first: they have a failure's cause."""
         if self.has_ended and not (self.chunks or self.is_end_stored):
-            return [Chunk(self._end, self._end, "")]
+            return [Chunk(self.offset, self.offset, "")]
         taken: list[Chunk] = []
         side, left = (-1, bytes_max) if self.has_ended else (0, min(bytes_max, self._allowance))
         while self.chunks and (size := (it := self.chunks[side]).end - it.start) <= left:
@@ -114,7 +114,7 @@ class OutputBuffer:
 
     def is_last(self, chunks: list[Chunk]) -> bool:
         """Return whether the output ends with these chunks."""
-        return self.has_ended and chunks[-1].end == self._end
+        return self.has_ended and chunks[-1].end == self.offset
 
     @property
     def is_empty(self) -> bool:

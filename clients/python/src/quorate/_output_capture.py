@@ -9,14 +9,11 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from contextvars import ContextVar
 from typing import Any, TextIO
-from weakref import WeakSet
 
 from ._context import running_job
 
 #: Whether a handler is writing a record, which must not be captured a second time.
 _is_handling: ContextVar[bool] = ContextVar("quorate_is_handling", default=False)
-#: A record may have several handlers.
-_captured: WeakSet[logging.LogRecord] = WeakSet()
 _lock = threading.Lock()
 _is_logging_patched = False
 
@@ -55,15 +52,33 @@ class _Tee:
         return getattr(self._stream, name)
 
 
+class _Origin(str):
+    """Marks a record and its copies with the job that logged it. To formatters and to pickle, it is the job's id."""
+
+    #: `None` once the record is captured, because it may have several handlers.
+    job: Any
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return str, (str(self),)
+
+
 def _capturing(handle: Callable[[logging.Handler, logging.LogRecord], Any]) -> Callable[..., Any]:
+    from logging.handlers import MemoryHandler, QueueHandler  # Only workers that capture need them.
+
     def handle_and_capture(handler: logging.Handler, record: logging.LogRecord) -> Any:
-        if (job := _capturing_job()) is None:
-            return handle(handler, record)
+        origin: Any = vars(record).get("_quorate_origin")
+        job, forwards = _capturing_job(), isinstance(handler, MemoryHandler | QueueHandler)
+        if origin is None:
+            if job is None and not forwards:
+                return handle(handler, record)
+            # A forwarded record may be written in another thread, or during another job.
+            origin = record._quorate_origin = _Origin(job.id if job else "")
+            origin.job = job if record.name != "quorate" else None
         handling = _is_handling.set(True)
         try:
             # Only what the handler has written, because its filters and its formatter may remove secrets.
-            if (passed := handle(handler, record)) and record.name != "quorate" and record not in _captured:
-                _captured.add(record)
+            if (passed := handle(handler, record)) and not forwards and (job := getattr(origin, "job", None)):
+                origin.job = None
                 with suppress(Exception):  # The handler reports a record that can't be formatted.
                     job.log(handler.format(passed if isinstance(passed, logging.LogRecord) else record))
             return passed

@@ -24,6 +24,8 @@ FLUSH_TIMEOUT = 3.0
 _KEPT_FOR, _KEPT_BYTES_MAX = 600.0, 64 << 20
 #: About what a buffer takes beside its text, and the most output that goes before that of noisier jobs, bytes.
 _OVERHEAD_BYTES, _SMALL_BYTES = 1 << 10, 16 << 10
+#: For how many ended attempts the length of the output is remembered.
+_OFFSETS_MAX = 10_000
 
 #: A token, its buffer, and the chunks of one item.
 _Piece = tuple[int, OutputBuffer, list[Chunk]]
@@ -36,6 +38,8 @@ class OutputSender:
         self._access, self._is_held = access, is_held
         #: By token.
         self._buffers: dict[int, OutputBuffer] = {}
+        #: Where late lines continue. The worker's own count is too high if colours or tokens were removed.
+        self._offsets: dict[int, int] = {}
         self._has_thread = self._is_sending = False
         #: When the pause after a refused request ends.
         self._paused_until = 0.0
@@ -45,7 +49,8 @@ class OutputSender:
         """Take what a job has printed. If its earlier output is forgotten here, this continues after `bytes_before`."""
         with self._changed:
             if (buffer := self._buffers.get(token)) is None:
-                buffer = self._buffers[token] = OutputBuffer(job, bytes_before, self._access.token.masked)
+                offset = self._offsets.pop(token, bytes_before)
+                buffer = self._buffers[token] = OutputBuffer(job, offset, self._access.token.masked)
                 if len(self._buffers) == 1:
                     self._changed.notify_all()
             buffer.write(text)
@@ -99,7 +104,13 @@ class OutputSender:
             if buffer.has_ended or not self._is_held(token):
                 kept_bytes += buffer.size + _OVERHEAD_BYTES
                 if kept_bytes > _KEPT_BYTES_MAX or now - buffer.printed_at > _KEPT_FOR or now < self._paused_until:
-                    del self._buffers[token]
+                    self._forget(token, buffer)
+
+    def _forget(self, token: int, buffer: OutputBuffer) -> None:
+        self._buffers.pop(token, None)
+        self._offsets[token] = buffer.offset
+        if len(self._offsets) > _OFFSETS_MAX:
+            del self._offsets[next(iter(self._offsets))]
 
     def _pieces(self) -> list[_Piece]:
         """Take the pieces of the next request: short output and last lines first, and then in turns."""
@@ -132,7 +143,7 @@ class OutputSender:
                 buffer.drops += 1
             is_given_up = "code" in receipt or (receipt and buffer.has_ended and buffer.drops >= _DROPS_MAX)
             if is_given_up or (is_stored and buffer.is_end_stored and buffer.is_empty):
-                self._buffers.pop(token, None)
+                self._forget(token, buffer)
         return not any(buffer.drops for _, buffer, _ in pieces)
 
 

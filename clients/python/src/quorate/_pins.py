@@ -27,7 +27,9 @@ from ._token import Secret, shown_name
 #: Where a server has the certificates of its authorities.
 PATH = "/ca"
 #: The way out when a server doesn't have the CA of the token.
-PROXY_ADVICE = "If a proxy ends HTTPS there, set ca_file (QUEUE_CA_FILE) to a file with its CA's certificate, or to `system`"
+PROXY_ADVICE = (
+    "If a proxy terminates TLS there, set ca_file (QUEUE_CA_FILE) to a file with its CA's certificate, or to `system`"
+)
 
 #: What OpenSSL says of a certificate (X509_V_ERR_…): its time hasn't begun, or is over; it is its own issuer; its issuer is
 #: unknown, or has another key than the trusted CA of that name; it is for another name or address.
@@ -80,9 +82,9 @@ class TrustStore:
         """Say why a server isn't trusted, and what to do about it."""
         if not isinstance(error, ssl.SSLCertVerificationError):
             if error.reason and "ALERT" in error.reason:
-                return f"it refuses the TLS handshake{self._name_advice(token)}: {error}"
+                return f"the server rejected the TLS handshake{self._name_advice(token)}: {error}"
             why = ", which a q1_ token requires. Does the server have the cluster key, and is this its port for clients?"
-            return f"it speaks no TLS{why if token.pin else ''} ({error.reason})"
+            return f"the server doesn't use TLS{why if token.pin else ''} ({error.reason})"
         code, clock = error.verify_code, time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime())
         if code in (_NOT_YET_VALID, _EXPIRED):
             problem = "has expired" if code == _EXPIRED else "isn't valid yet"
@@ -97,7 +99,7 @@ class TrustStore:
             return f"its certificate isn't from the CA that the access token names. {PROXY_ADVICE}"
         problem = "is self-signed" if code == _SELF_SIGNED else "isn't from a trusted CA, or comes without its intermediate CAs"
         trusted = "the system's CAs" if self.ca_file in (None, "system") else f"the CAs in {self.ca_file}"
-        unset = ", or unset it if no proxy ends HTTPS" if token.pin else ""
+        unset = ", or unset it if no proxy terminates TLS" if token.pin else ""
         advice = f"Set ca_file (QUEUE_CA_FILE) to a file with the CA's certificate{unset}"
         return f"its certificate {problem}; the client trusts {trusted}. {advice}"
 

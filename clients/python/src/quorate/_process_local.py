@@ -32,7 +32,7 @@ def running_loop() -> asyncio.AbstractEventLoop:
     try:
         return asyncio.get_running_loop()
     except RuntimeError:
-        raise RuntimeError("AsyncClient needs a running event loop of asyncio: elsewhere, use Client") from None
+        raise RuntimeError("AsyncClient needs a running asyncio event loop; use Client in synchronous code") from None
 
 
 class ProcessLocal(Generic[T]):

@@ -104,7 +104,7 @@ class Saves:
 
     def _note_shortage(self) -> None:
         if not self._retry_at:
-            log_for(self._job).warning("%s continues unsaved while the cluster is short of memory or disk", self._job.id)
+            log_for(self._job).warning("job %s continues unsaved while the cluster is short of memory or disk", self._job.id)
         self._retry_at = monotonic() + SHORTAGE_DELAY
 
     async def _write_checkpoint(self, text: bytes) -> dict[str, Any] | None:

@@ -28,6 +28,7 @@ from ._resolver import WAIT_MAX, Resolver, host_named
 from ._token import HIDDEN, REFUSALS, AccessToken, Secret, without_tokens
 from ._version import USER_AGENT
 from .errors import ApiError, OutcomeUnknown, QuorateError, Unreachable, api_error
+from .jobs import milliseconds
 
 #: A server that failed is asked last for that long, s.
 _FAILURE_COOLDOWN = 5.0
@@ -73,6 +74,8 @@ class Settings:
         ca_file: str | os.PathLike[str] | None,
     ) -> Settings:
         """Check the arguments; without them, `QUEUE_ADDR` and `QUEUE_CA_FILE` count."""
+        if timeout != float("inf"):
+            timeout = milliseconds("timeout", timeout) / 1000
         given = addresses or os.environ.get("QUEUE_ADDR") or "http://127.0.0.1:8770"
         listed = given.split(",") if isinstance(given, str) else given
         urls = tuple(_url(address.strip()) for address in listed if address.strip())
@@ -99,7 +102,7 @@ def _url(address: str) -> str:
     has_secret = "@" in url.netloc or without_tokens(address) != address
     if not is_named or has_secret or url.query or not re.fullmatch("[!-~]*", url.path):
         shown = re.sub(r"[^/]*(?=@)|(?<=\?).+", HIDDEN, without_tokens(address))
-        raise ValueError(f"{shown!r} isn't the address of a server: they look like http://127.0.0.1:8770")
+        raise ValueError(f"{shown!r} isn't the address of a Quorate server; expected a URL such as http://127.0.0.1:8770")
     return f"{url.scheme}://{url.netloc}{url.path.rstrip('/')}"
 
 
@@ -205,7 +208,7 @@ class _Server:
         finally:
             connection.close()
         if response is None:
-            raise HandshakeError(f"it doesn't answer GET {_pins.PATH}")
+            raise HandshakeError(f"no response to GET {_pins.PATH}")
         if self._trust.learn(pin, response.body):
             return
         if response.status == 200 and b"CERTIFICATE" in response.body:
@@ -213,7 +216,7 @@ class _Server:
                 f"{self.url} isn't a server of the cluster that the access token belongs to."
                 " If the cluster key was changed, the token needs the new pin: `queue token repin`"
             )
-        message = f"GET {_pins.PATH} gets {_described(response)}"
+        message = f"GET {_pins.PATH} returned {_described(response)}"
         if response.status in _PROXY_STATUSES:
             raise HandshakeError(message)
         raise WrongServerError(
@@ -236,7 +239,7 @@ class _Server:
                 except ssl.SSLError:
                     raise
                 except TimeoutError:
-                    error = TimeoutError(f"{self.url} doesn't answer")
+                    error = TimeoutError(f"connecting to {self.url} timed out")
                 except OSError as failed:
                     error = error if isinstance(error, HandshakeError) else failed
         raise error
@@ -272,7 +275,9 @@ class ServerPool:
         `waits` is how many seconds the call itself asks the server to wait. Errors with a code in `final` aren't retried.
         """
         if not (method.isalpha() and path.isascii() and path.isprintable()) or " " in path or path[:1] != "/":
-            raise ValueError(f"{method} {path!r} isn't a call of the API: quote what isn't part of the path itself")
+            raise ValueError(
+                f"{method} {path!r} isn't a call of the API; start the path with /, and percent-encode special characters"
+            )
         if not self._servers:
             raise QuorateError(f"{method} {path} needs a server, and `app.inline()` has none: use the fixture `quorate_server`")
         begun = resolved_at = monotonic()
@@ -346,7 +351,7 @@ class ServerPool:
                 raise self._failure(last, was_sent)
             # A long poll retries for most of a minute before it raises.
             if waits and monotonic() > (warns_at := warns_at or monotonic() + self._settings.patience):
-                log.warning("%s %s keeps failing, and is retried: %s", method, path, last)
+                log.warning("%s %s keeps failing, retrying: %s", method, path, last)
                 warns_at = deadline
             on_retry(last)
             await self._io.sleep(pause)
@@ -354,13 +359,16 @@ class ServerPool:
 
     def _failure(self, last: Exception | None, was_sent: bool) -> Exception:
         if was_sent:
-            return OutcomeUnknown(f"no answer came in time: {last or 'the servers were silent'}")
+            return OutcomeUnknown(f"timed out, and the call may have been applied: {last or 'no response'}")
         if isinstance(last, ApiError):
             return last
         urls = ", ".join(self._settings.urls)
         if self._settings.trust.pin_for(self._settings.token.current):
             urls = urls.replace("http://", "https://")
-        return Unreachable(f"no server answers at {urls}: {last or 'they are silent'}")
+        advice = "; is `queue dev` or your cluster running, and is QUEUE_ADDR set to it?"
+        return Unreachable(
+            f"can't connect to {urls}: {last or 'timed out'}{'' if isinstance(last, WrongServerError) else advice}"
+        )
 
     def _next(self, now: float) -> _Server:
         """Return the one that responded last, or the next one that hasn't failed of late."""
@@ -380,9 +388,9 @@ class ServerPool:
             connection.send_request(request)
             while (response := await connection.read_response(min(quiet, max(deadline - monotonic(), 0)))) is None:
                 if monotonic() >= deadline:
-                    raise TimeoutError("the time is up")
+                    raise TimeoutError(f"no response from {server.url}")
                 if self._has_another(server) and not await self._is_alive(server, token, quiet):
-                    raise TimeoutError(f"{server.url} says nothing any more")
+                    raise TimeoutError(f"{server.url} stopped responding")
                 quiet = _HEALTH_CHECK_INTERVAL
         except BaseException:
             connection.close()
@@ -420,10 +428,10 @@ def _parse(response: Response, server: _Server, access: AccessToken) -> dict[str
             raise ApiError(response.status, parsed | {"error": f"{parsed.get('error')} {advice}"})
         return parsed
     # A proxy's page may repeat the request's headers.
-    message = f"{server.url} answers with {_described(response, access.masked)}"
+    message = f"{server.url} responded with {_described(response, access.masked)}"
     if response.status in _PROXY_STATUSES:
         raise ConnectionError(message)
-    raise api_error(response.status, {"error": f"{message}: is it a server of the queue?"})
+    raise api_error(response.status, {"error": f"{message}: is this a Quorate server?"})
 
 
 def _described(response: Response, masked: Callable[[str], str] = str) -> str:

@@ -48,6 +48,7 @@ class SignalHandler:
             return
         if time.monotonic() - self._stopped_at < _DEBOUNCE_WINDOW:
             return
+        self._stopped_at = time.monotonic()  # A third signal must not interrupt the release of a job.
         self._give_up()
         if number == signal.SIGINT:
             raise KeyboardInterrupt

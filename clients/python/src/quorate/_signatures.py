@@ -31,7 +31,7 @@ def kind_of(function: Callable[..., Any], signature: inspect.Signature, name: st
         kind = get_type_hints(stub, _globals(function), include_extras=True)[name]
     except (NameError, AttributeError, SyntaxError, TypeError) as error:
         # To Python, an annotation may be anything.
-        return UnknownType(f"its annotation means nothing when the program runs ({error})")
+        return UnknownType(f"its annotation can't be resolved at runtime ({error})")
     is_unpacked = str(get_origin(kind)).endswith(".Unpack")
     if parameter is not None and parameter.kind is Parameter.VAR_POSITIONAL:
         return list if is_unpacked else GenericAlias(list, kind)

@@ -19,7 +19,7 @@ class AsyncStepOptions:
 
     def __init__(self, workflow: Workflow, max_attempts: int | None, result: bool) -> None:
         if max_attempts is not None and not (isinstance(max_attempts, int) and 1 <= max_attempts <= _ATTEMPTS_MAX):
-            raise ValueError(f"max_attempts is {max_attempts!r}: a step has 1 to {_ATTEMPTS_MAX} attempts")
+            raise ValueError(f"a step's max_attempts must be from 1 to {_ATTEMPTS_MAX}, got {max_attempts!r}")
         self._track, self._step = workflow.track, partial(workflow.step, max_attempts=max_attempts, result=result)
 
     @overload

@@ -148,14 +148,16 @@ class Steps:
         """Warn in the worker's log and in the job's log, once per run and kind."""
         if kind not in self._warnings:
             self._warnings.add(kind)
-            log_for(self._job).warning("%s: %s", self._job.id, text := self._job._masked(text))
+            log_for(self._job).warning("job %s: %s", self._job.id, text := self._job._masked(text))
             self._job.log(f"warning: {text}")
 
     def _report_if_late(self, name: str, *, was_held: bool = False) -> None:
         """Log an error if a branch reaches a new step after a wait has released the job. A `finally` block is no branch."""
         if self.calls.end == WAITS and not self.saves.had_step(name) and (was_held or not is_suspension(sys.exception())):
             advice = "beside a wait, do all slow work inside steps, as `workflow=True` requires"
-            log_for(self._job).error("%s: step %r can't start until the job's wait has ended: %s", self._job.id, name, advice)
+            log_for(self._job).error(
+                "job %s: step %r can't start until the job's wait has ended: %s", self._job.id, name, advice
+            )
 
     async def before_failure(self, limit_at: float = inf) -> None:
         """Let the running steps finish and save, so that the next attempt doesn't repeat them.
@@ -290,7 +292,7 @@ def stored_result(name: str, codec: ValueCodec, value: Any) -> Any:
         return codec.load(value)
     except ValueError as error:
         advice = "change the annotation, or rename the step, which runs it again"
-        raise TypeError(f"step {name!r} has saved another type than its function declares; {advice}: {error}") from None
+        raise TypeError(f"step {name!r} saved a value that doesn't match its return annotation; {advice}: {error}") from None
 
 
 def milliseconds_until(deadline: float) -> int:

@@ -64,7 +64,7 @@ def _json_form(value: Any, path: str, in_model: bool = False) -> Any:
         return value
     if isinstance(value, float):
         if not math.isfinite(value):
-            raise ValueError(f"{path} is {value}, which JSON doesn't have")
+            raise ValueError(f"{path} is {value}, which isn't valid in JSON")
         return value
     if isinstance(value, list | tuple):
         return [it if type(it) in _EXACT else _json_form(it, f"{path}[{index}]", in_model) for index, it in enumerate(value)]

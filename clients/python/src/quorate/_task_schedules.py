@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from pathlib import Path
 
 from ._logs import log
 from .client import Client
-from .errors import NotPermitted, OutcomeUnknown, QuorateError, Unreachable
+from .errors import ApiError, NotPermitted, OutcomeUnknown, QuorateError, Unreachable
 from .schedules import Schedule, ScheduleOptions
 
 
@@ -16,16 +17,21 @@ def is_scheduled(options: ScheduleOptions) -> bool:
     return options.get("cron") is not None or options.get("every") is not None
 
 
-def set_schedules(client: Client, tasks: Mapping[str, ScheduleOptions]) -> None:
+def set_schedules(client: Client, tasks: Mapping[str, ScheduleOptions], liveness_file: Path | None = None) -> None:
     """Set the schedules of tasks, given by their names. Raises `NotPermitted` if the servers refuse the token altogether."""
+    touch: Callable[[], None] = liveness_file.touch if liveness_file else lambda: None
     for name, options in tasks.items():
         while is_scheduled(options):
+            touch()
             try:
                 _set(client, name, options)
                 break
-            except (Unreachable, OutcomeUnknown) as error:
-                log.warning("the schedule of %s isn't set yet: %s", name, error)
+            except (Unreachable, OutcomeUnknown, ApiError) as error:
+                if isinstance(error, ApiError) and not error.retryable:
+                    raise
+                log.warning("can't set the schedule of %s, retrying: %s", name, error)
                 time.sleep(1)
+    touch()
     try:
         schedules = client.schedules()
     except QuorateError:
@@ -53,7 +59,7 @@ def _set(client: Client, name: str, options: ScheduleOptions) -> None:
         if refusal.status != 403:
             raise
         message = "the schedule of %s can't be set: that requires an access token for all queues with the scope `manage` (%s)"
-        log.warning(message, name, "it stays as it is" if before else "until then the task doesn't run by itself")
+        log.warning(message, name, "the existing schedule is unchanged" if before else "the task isn't scheduled")
         return
     if before is not None and _target(before) != _target(after):
         message = (

@@ -65,7 +65,7 @@ class AccessToken:
         Raises `ValueError`, or `OSError` for a file that can't be read. Neither shows a token.
         """
         if text is not None and file:
-            raise ValueError("give either access_token or access_token_file")
+            raise ValueError("set either access_token or access_token_file, not both")
         if text is None and not file:
             text = os.environ.get("QUEUE_ACCESS_TOKEN", "").strip() or None
             file = os.environ.get("QUEUE_ACCESS_TOKEN_FILE")
@@ -130,8 +130,8 @@ def _read(file: Path) -> str:
 def _checked(text: str, setting: str) -> Secret:
     text = Secret(text.strip())
     if not (text.isascii() and text.isprintable()):
-        raise ValueError(f"{setting} has characters that no token has: is it the token itself, in one line?")
+        raise ValueError(f"{setting} contains invalid characters; it must be only the token, on one line")
     # Without its pin, the token would be sent in clear.
     if not text.pin and any(found[1] == "1" for found in _CLUSTER_TOKEN.findall(text)):
-        raise ValueError(f"{setting} has a damaged token: it must be q1_PIN_SECRET alone, without quotes or `Bearer`")
+        raise ValueError(f"{setting} has a malformed token: it must be q1_PIN_SECRET alone, without quotes or `Bearer`")
     return text

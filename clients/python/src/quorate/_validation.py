@@ -9,7 +9,7 @@ from typing import Any
 
 from ._json import encoded
 from ._tags import TAGS_MAX, fits
-from .errors import InvalidArgument, TooLarge
+from .errors import InvalidArgument, TooLarge, with_option_names
 
 #: A test of a value, and what it requires.
 Rule = tuple[Callable[[Any], object], str]
@@ -84,7 +84,7 @@ def validated(body: Mapping[str, Any]) -> dict[str, Any]:
     """Return a copy of the body of an add, as a server reads it. Raises the error that a server would return."""
     job: dict[str, Any] = json.loads(encoded(body))
     if len(encoded(job["payload"])) > _PAYLOAD_MAX:
-        raise TooLarge(413, {"error": "a payload has at most 1 MiB of JSON", "code": "payload_too_large"})
+        raise TooLarge(413, {"error": "a payload must be at most 1 MiB of JSON", "code": "payload_too_large"})
     for field, value in (job | {f"backoff.{name}": it for name, it in job.get("backoff", {}).items()}).items():
         if field not in ("payload", "backoff") and (problem := problem_of(field, value)):
             raise invalid(field, problem)
@@ -103,4 +103,6 @@ def validated(body: Mapping[str, Any]) -> dict[str, Any]:
 
 def invalid(field: str, problem: str) -> InvalidArgument:
     """Return a server's error for a field."""
-    return InvalidArgument(400, {"error": f"`{field}` {problem}", "code": "invalid_argument", "details": {"field": field}})
+    return InvalidArgument(
+        400, {"error": with_option_names(f"`{field}` {problem}"), "code": "invalid_argument", "details": {"field": field}}
+    )

@@ -93,7 +93,7 @@ class Workflow(Steps):
             if not lacks_workflows(refusal):
                 raise
             why = "workflows need servers of 0.6 or later, with log version 8"
-            log_for(self._job).warning("%s is released for %d s: %s", self._job.id, _UPGRADE_DELAY, why)
+            log_for(self._job).warning("job %s is released for %d s: %s", self._job.id, _UPGRADE_DELAY, why)
             await self._job.release(_UPGRADE_DELAY, reason=why)
             self.calls.suspend("was requeued")
         self.history, self._loaded_at = History(self._saved), monotonic()
@@ -309,7 +309,7 @@ class Workflow(Steps):
             if error.after is not None and not is_final:
                 fields["retry_in_ms"] = max(milliseconds("after", error.after), 0)
         text = f"step {call.name!r} failed in attempt {attempt} of {limit}: {described(error, job._masked)}"
-        log_for(job).warning("%s: %s", job.id, text)
+        log_for(job).warning("job %s: %s", job.id, text)
         if job._captures:
             job.log(text)
         if is_final or not isinstance(error, Retry):

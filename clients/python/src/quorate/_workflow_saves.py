@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import threading
 from collections import deque
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, suppress
 from typing import Any
 
 from ._clock import monotonic
 from ._fenced_calls import FencedCalls, HeldJob
 from ._json import encoded
 from ._saves import SHORTAGE_DELAY, Saves
+from .errors import QuorateError, Suspended
 
 
 class _ThreadLock:
@@ -70,6 +71,12 @@ class WorkflowSaves(Saves):
                 self.has_advanced = True
             self.is_behind = bool(self._backlog) or await self._send("/work/start", b'"unsaved":false') is None
         return not self.is_behind
+
+    async def flush_now(self) -> None:
+        """Take the lock, and try once more to save what a shortage has left. Errors are ignored."""
+        with suppress(QuorateError, Suspended):
+            async with self.lock:
+                await self.flush(at_once=True)
 
     async def _send(self, path: str, fields: bytes) -> dict[str, Any] | None:
         self._announce()

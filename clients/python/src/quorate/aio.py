@@ -7,11 +7,11 @@ import builtins
 import json
 import os
 import threading
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from types import TracebackType
 from typing import Any, Literal, Self, Unpack
-from urllib.parse import quote
+from urllib.parse import quote, urlsplit
 
 from ._add_order import earlier_adds, in_flight, wait_for_adds
 from ._batches import AsyncBatcher, Batcher, BlockingBatcher, ItemResult, as_item, bytes_max, send_bisecting
@@ -25,6 +25,7 @@ from ._json import encoded
 from ._leases import Leases
 from ._logs import log
 from ._merges import MergeWarnings
+from ._options import checks_options
 from ._output_reader import read_output
 from ._process_local import ProcessLocal
 from ._progress import ProgressBar
@@ -32,6 +33,7 @@ from ._saved_values import dumped
 from ._servers import ServerPool, Settings
 from ._strict_values import strictly_dumped
 from ._token import AccessToken
+from ._tracing import Tracer, with_trace_tags
 from .bulk import ErrorGroup, JobChanges, JobFilter, as_change, as_query, as_where
 from .errors import (
     ApiError,
@@ -43,8 +45,9 @@ from .errors import (
     api_error,
     lacks_workflows,
     needs_newer_log,
+    with_option_names,
 )
-from .jobs import ENDED, Ability, Job, JobOptions, Seconds, as_sent, milliseconds
+from .jobs import ENDED, Ability, Job, JobOptions, Seconds, as_sent, check_ability, milliseconds
 from .queues import Queue, QueueSettings, as_settings, queue_path
 from .saved import Saved
 from .schedules import Schedule, ScheduleOptions, as_schedule, path
@@ -86,7 +89,10 @@ class Session:
 
     async def send_adds(self, items: Sequence[bytes]) -> Sequence[ItemResult]:
         """Add jobs in one request; each has its own response."""
-        return await self._send("/work/add_batch", b'"atomic":false,', items)
+        try:
+            return await self._send("/work/add_batch", b'"atomic":false,', items)
+        except InvalidArgument as refusal:
+            raise _reworded(refusal) from None
 
     async def _send(self, path: str, head: bytes, items: Sequence[bytes]) -> Sequence[ItemResult]:
         response = await self.servers.call("POST", path, b"{" + head + b'"items":[' + b",".join(items) + b"]}")
@@ -103,6 +109,7 @@ class AsyncClient:
     It may be made anywhere, and each event loop and process that uses it has connections of its own.
     """
 
+    @checks_options
     def __init__(
         self,
         addresses: str | Sequence[str] | None = None,
@@ -124,6 +131,7 @@ class AsyncClient:
         #: Taken for good by the first call that warns that the cluster can't pause shares.
         self._pause_warning = threading.Lock()
         self._merge_warnings = MergeWarnings()
+        self._tracers: dict[str, Tracer] = {}
         self._wait_with(EventLoopIO())
 
     def _wait_with(self, io: IOBackend) -> None:
@@ -171,8 +179,41 @@ class AsyncClient:
         encoded_body = b"" if body is None else encoded(body)
         return await self._sessions.get().servers.call(method, path, encoded_body, waits=waits)
 
+    async def _request(self, *request: Any, **options: Any) -> dict[str, Any]:
+        """Make the call of a method, whose caller didn't write the names of the HTTP API."""
+        try:
+            return await self.call(*request, **options)
+        except InvalidArgument as refusal:
+            raise _reworded(refusal) from None
+
     async def add(self, payload: Any = None, **options: Unpack[JobOptions]) -> AsyncAdded:
         """Add a job. `payload` is any JSON of up to 1 MiB."""
+        if not self._tracers:
+            return await self._add(payload, options)
+        return await self._add_traced(payload, options, self._with_trace_tags)
+
+    def _with_trace_tags(self, options: Any) -> Any:
+        tags = with_trace_tags({}, self._tracers.values())
+        return options | {"tags": tags | dict(options.get("tags") or {})} if tags else options
+
+    @contextmanager
+    def _send_spans(self, options: Mapping[str, Any]) -> Iterator[list[Callable[[str, Any], object]]]:
+        """Surround an add with a span of each tracer, and provide the functions that set their attributes."""
+        with ExitStack() as stack:
+            queue, kind = options.get("queue") or "default", options.get("type") or "default"
+            setters = [stack.enter_context(it.send(queue, kind)) for it in self._tracers.values()]
+            for set_attribute in setters if self._servers.urls else ():
+                set_attribute("server.address", urlsplit(self._servers.urls[0]).hostname or "")
+            yield setters
+
+    async def _add_traced(self, payload: Any, options: Mapping[str, Any], tagged: Callable[[Any], Any]) -> AsyncAdded:
+        with self._send_spans(options) as setters:
+            added = await self._add(payload, tagged(options))
+            for set_attribute in setters:
+                set_attribute("messaging.message.id", added.id)
+            return added
+
+    async def _add(self, payload: Any, options: JobOptions) -> AsyncAdded:
         body = {"work_id": new_id()} | as_sent(payload, options)
         item, adds = as_item(body), self._sessions.get().adds
         if "id" not in options and "depends_on" not in body:
@@ -186,8 +227,9 @@ class AsyncClient:
     def _added(self, response: Mapping[str, Any], options: JobOptions) -> AsyncAdded:
         """Return the handle of an added job, and warn of a merge that loses something."""
         added = AsyncAdded(self, response["work_id"], is_duplicate=bool(response.get("duplicate")))
-        if added.is_duplicate and options.get("unique"):
+        if "hint" in response and (options.get("unique") or not added.is_duplicate):
             self._merge_warnings.hint(response)
+        if added.is_duplicate and options.get("unique"):
             caller = running_job()
             if caller is not None and caller.id == added.id and not caller.is_settled:
                 self._merge_warnings.merged_into_caller(added.id)
@@ -212,8 +254,8 @@ class AsyncClient:
             bar.advance(len(items))
             items.clear()
 
-        with ProgressBar("added", payloads if progress else None) as bar:
-            size = 0
+        with ProgressBar("added", payloads if progress else None) as bar, self._send_spans(options):
+            size, options = 0, self._with_trace_tags(options)
             for payload in payloads:
                 item = as_item({"work_id": new_id()} | as_sent(payload, options))
                 if items and (len(items) >= _ADDS_MAX or size + len(item) > bytes_max([item])):
@@ -228,7 +270,7 @@ class AsyncClient:
     async def get(self, id: str) -> Job | None:
         """Return a job as it stands; `None` when there is none of that id."""
         try:
-            return Job.of(await self.call("GET", f"/work/get/{quote(id, safe='')}"))
+            return Job.of(await self._request("GET", f"/work/get/{quote(id, safe='')}"))
         except NotFound:
             return None
 
@@ -238,7 +280,7 @@ class AsyncClient:
         has_warned = False
         while True:
             waits = _WAIT_MAX if until is None else min(_WAIT_MAX, max(until - monotonic(), 0))
-            raw = await self.call("GET", f"/work/get/{quote(id, safe='')}?wait_ms={round(waits * 1000)}", waits=waits)
+            raw = await self._request("GET", f"/work/get/{quote(id, safe='')}?wait_ms={round(waits * 1000)}", waits=waits)
             if raw["state"] in ENDED:
                 return Job.of(raw)
             if (source := raw.get("dead_letter_of")) and not has_warned:
@@ -246,7 +288,8 @@ class AsyncClient:
                 message = "job %s failed in queue %s and moved to the dead-letter queue %s: still waiting for it to end there"
                 log.warning(message, id, source, raw.get("queue"))
             if until is not None and monotonic() >= until:
-                raise TimeoutError(f"job {id} is {raw['state']} yet")
+                waited = milliseconds("timeout", timeout or 0) / 1000
+                raise TimeoutError(f"job {id} is still {raw['state']} after {waited:g} s; see `queue why {id}`")
 
     async def wait_all(self, jobs: Iterable[AsyncAdded | str], *, progress: bool = False) -> list[Job]:
         """Return all these jobs once they have ended, in their order, and show a bar if asked to."""
@@ -270,11 +313,11 @@ class AsyncClient:
 
     async def why(self, id: str) -> list[str]:
         """Return what keeps a job from a worker, in words."""
-        return [reason["text"] for reason in (await self.call("GET", f"/work/why/{quote(id, safe='')}"))["reasons"]]
+        return [reason["text"] for reason in (await self._request("GET", f"/work/why/{quote(id, safe='')}"))["reasons"]]
 
     async def cancel(self, id: str) -> None:
         """End a job that has not ended. Its worker is notified."""
-        await self.call("POST", "/work/cancel", {"work_id": id})
+        await self._request("POST", "/work/cancel", {"work_id": id})
 
     async def retry(self, id: str, *, ignore_dependencies: bool = False, fresh: bool = False, from_: str | None = None) -> None:
         """Put a job back that has ended. With `ignore_dependencies`, it runs even if its dependencies didn't complete.
@@ -283,14 +326,14 @@ class AsyncClient:
         """
         given = {"ignore_dependencies": ignore_dependencies, "fresh": fresh, "from": from_}
         more = {name: it for name, it in given.items() if it not in (None, False)}
-        await self.call("POST", "/work/retry", {"work_id": id, "request_id": new_id(), **more})
+        await self._request("POST", "/work/retry", {"work_id": id, "request_id": new_id(), **more})
 
     async def signal(self, id: str, name: str, value: Any = None) -> None:
         """Send a value to a job's present or later `wait_for`.
 
         Raises `IdConflict` if the job has this signal with another value, and `WrongState` if the signal is too late.
         """
-        await self.call("POST", "/work/signal", {"work_id": id, "name": name, "value": json.loads(dumped(value))})
+        await self._request("POST", "/work/signal", {"work_id": id, "name": name, "value": json.loads(dumped(value))})
 
     async def send(self, id: str, topic: str, value: Any = None, *, key: str | None = None) -> bool:
         """Add a message to a workflow's mailbox, for its `receive`. Returns `False` if the job already knows this `key`.
@@ -299,7 +342,7 @@ class AsyncClient:
         """
         body = {"work_id": id, "topic": topic, "value": json.loads(strictly_dumped(value, "value"))}
         try:
-            response = await self.call("POST", "/work/send", body | {"key": new_id() if key is None else key})
+            response = await self._request("POST", "/work/send", body | {"key": new_id() if key is None else key})
         except NotFound as refusal:
             if not lacks_workflows(refusal):
                 raise
@@ -312,32 +355,32 @@ class AsyncClient:
         """Return the values that a job has saved. Raises `NotFound`."""
         path = f"/work/saved/{quote(id, safe='')}"
         try:
-            return Saved.of(await self.call("GET", f"{path}?workflow=true"))
+            return Saved.of(await self._request("GET", f"{path}?workflow=true"))
         except ApiError as refusal:
             if not lacks_workflows(refusal):
                 raise
-        return Saved.of(await self.call("GET", path))
+        return Saved.of(await self._request("GET", path))
 
     async def logs(self, id: str, *, tail: int | None = None, last: bool = False) -> str:
         """Return a job's output: of all attempts or the `last`, whole or its last `tail` lines. Raises `NotFound`."""
         path = f"/work/logs/{quote(id, safe='')}"
-        return await read_output(lambda query: self.call("GET", f"{path}?{query}"), self._io.sleep, tail, last=last)
+        return await read_output(lambda query: self._request("GET", f"{path}?{query}"), self._io.sleep, tail, last=last)
 
     async def delete_logs(self, id: str) -> list[str]:
         """Delete a job's output. Returns the servers that didn't respond, and may still have it."""
-        return list((await self.call("DELETE", f"/work/logs/{quote(id, safe='')}"))["unreachable"])
+        return list((await self._request("DELETE", f"/work/logs/{quote(id, safe='')}"))["unreachable"])
 
     async def change(self, id: str, **changes: Unpack[JobChanges]) -> None:
         """Change a job that nobody holds."""
-        await self.call("POST", "/work/change", {"work_id": id, "request_id": new_id()} | as_change(changes))
+        await self._request("POST", "/work/change", {"work_id": id, "request_id": new_id()} | as_change(changes))
 
     async def count(self, **filter: Unpack[JobFilter]) -> int:
         """Return how many jobs meet the conditions."""
-        return int((await self.call("GET", f"/work/count?{as_query(filter)}"))["count"])
+        return int((await self._request("GET", f"/work/count?{as_query(filter)}"))["count"])
 
     async def errors(self, **filter: Unpack[JobFilter]) -> list[ErrorGroup]:
         """Return what jobs failed with, up to 100 different errors, those of the most jobs first."""
-        return [ErrorGroup.of(it) for it in (await self.call("GET", f"/work/errors?{as_query(filter)}"))["errors"]]
+        return [ErrorGroup.of(it) for it in (await self._request("GET", f"/work/errors?{as_query(filter)}"))["errors"]]
 
     async def retry_all(self, *, ignore_dependencies: bool = False, **filter: Unpack[JobFilter]) -> int:
         """Put back the jobs that failed, or have ended in another `state`, and return how many.
@@ -368,7 +411,7 @@ class AsyncClient:
         done = 0
         body: dict[str, Any] = {"do": action, "where": as_where(filter), **more}
         while True:
-            response = await self.call("POST", "/work/bulk", body | {"request_id": new_id()})
+            response = await self._request("POST", "/work/bulk", body | {"request_id": new_id()})
             done += int(response["count"])
             if why := response.get("stopped"):
                 message = f"{why}: {done} jobs were {response['status']}, and there are more"
@@ -380,54 +423,56 @@ class AsyncClient:
     async def set_schedule(self, name: str, payload: Any = None, **options: Unpack[ScheduleOptions]) -> Schedule:
         """Have jobs added at certain times, from now on as this says: `set_schedule("report", cron="0 3 * * *")`."""
         body = as_schedule(payload, options) | {"request_id": new_id()}
-        return Schedule.of((await self.call("PUT", path(name), body))["schedule"])
+        return Schedule.of((await self._request("PUT", path(name), body))["schedule"])
 
     async def schedules(self) -> list[Schedule]:
         """Return all schedules, by name."""
-        response = await self.call("GET", "/schedules")
+        response = await self._request("GET", "/schedules")
         found = response["schedules"]
         while response["next"] is not None:
-            response = await self.call("GET", f"/schedules?after={quote(response['next'], safe='')}")
+            response = await self._request("GET", f"/schedules?after={quote(response['next'], safe='')}")
             found += response["schedules"]
         return [Schedule.of(it) for it in found]
 
     async def schedule(self, name: str, *, times: int = 1) -> Schedule | None:
         """Return a schedule with so many of its coming times, up to 100; `None` when there is none of that name."""
         try:
-            return Schedule.of((await self.call("GET", f"{path(name)}?times={times}"))["schedule"])
+            return Schedule.of((await self._request("GET", f"{path(name)}?times={times}"))["schedule"])
         except NotFound:
             return None
 
     async def pause_schedule(self, name: str) -> None:
         """Have a schedule add no jobs until it is resumed, or set again."""
-        await self.call("POST", f"{path(name)}/pause", {"request_id": new_id()})
+        await self._request("POST", f"{path(name)}/pause", {"request_id": new_id()})
 
     async def resume_schedule(self, name: str) -> None:
         """Have a schedule add jobs again, from its next time on."""
-        await self.call("POST", f"{path(name)}/resume", {"request_id": new_id()})
+        await self._request("POST", f"{path(name)}/resume", {"request_id": new_id()})
 
     async def run_schedule(self, name: str) -> AsyncAdded:
         """Add a job of a schedule now, besides those that come at its times."""
-        return AsyncAdded(self, (await self.call("POST", f"{path(name)}/run", {"request_id": new_id()}))["work_id"])
+        return AsyncAdded(self, (await self._request("POST", f"{path(name)}/run", {"request_id": new_id()}))["work_id"])
 
     async def delete_schedule(self, name: str) -> None:
         """End a schedule. The jobs that it has added stay."""
-        await self.call("DELETE", path(name), {"request_id": new_id()})
+        await self._request("DELETE", path(name), {"request_id": new_id()})
 
     async def claim(
         self,
         *queues: str,
         types: Sequence[str] = (),
+        max: int | None = None,
         most: int = 1,
         wait: Seconds = 0,
         lease: Seconds | None = None,
         **ability: Unpack[Ability],
     ) -> list[AsyncClaimed]:
-        """Claim up to `most` jobs, strictly in the order of `queues`; of all that are not private if none is named.
+        """Claim up to `max` (or `most`) jobs, strictly in the order of `queues`; of all that are not private if none is named.
 
         Waits up to `wait` for the first of them. Their leases are kept until they are ended, or this client is gone.
         """
-        body = self._as_claim(queues, types, lease, **ability) | {"max": most}
+        check_ability(ability, "a claim", "types", "max", "wait")
+        body = self._as_claim(queues, types, lease, **ability) | {"max": most if max is None else max}
         return self._hold(body, await self._claim(body, min(milliseconds("wait", wait) / 1000, _WAIT_MAX)))
 
     async def _claim(self, body: dict[str, Any], waits: float) -> list[dict[str, Any]]:
@@ -561,7 +606,7 @@ class AsyncClient:
         after = ""
         while limit is None or len(found) < limit:
             size = _PAGE_MAX if limit is None else min(limit - len(found), _PAGE_MAX)
-            response = await self.call("GET", f"{path}?" + "&".join(filter(None, [*query, f"limit={size}", after])))
+            response = await self._request("GET", f"{path}?" + "&".join(filter(None, [*query, f"limit={size}", after])))
             found += response[key]
             if response.get("next") is None:
                 break
@@ -575,13 +620,13 @@ class AsyncClient:
     async def queue(self, name: str) -> Queue | None:
         """Return a queue with its counts and settings, or `None` if it doesn't exist."""
         try:
-            return Queue.of(await self.call("GET", queue_path(name)))
+            return Queue.of(await self._request("GET", queue_path(name)))
         except NotFound:
             return None
 
     async def set_queue(self, name: str, **settings: Unpack[QueueSettings]) -> Queue:
         """Create or configure a queue. Other settings stay unchanged."""
-        return Queue.of(await self.call("PUT", queue_path(name), as_settings(settings) | {"request_id": new_id()}))
+        return Queue.of(await self._request("PUT", queue_path(name), as_settings(settings) | {"request_id": new_id()}))
 
     async def pause_queue(self, name: str) -> None:
         """Pause a queue: it accepts jobs, but workers get none."""
@@ -589,7 +634,7 @@ class AsyncClient:
 
     async def resume_queue(self, name: str) -> None:
         """Resume a paused queue."""
-        await self.call("POST", f"{queue_path(name)}/resume", {"request_id": new_id()})
+        await self._request("POST", f"{queue_path(name)}/resume", {"request_id": new_id()})
 
     async def list(
         self, *, limit: int | None = None, order: Literal["oldest", "newest"] = "oldest", **filter: Unpack[JobFilter]
@@ -604,12 +649,16 @@ def _unpickle_client(settings: Settings, node_id: str | None) -> AsyncClient:
     return client
 
 
+def _reworded(refusal: InvalidArgument) -> InvalidArgument:
+    return InvalidArgument(refusal.status, refusal._body | {"error": with_option_names(str(refusal))})
+
+
 def _refusal(index: int, item: dict[str, Any]) -> ApiError:
     """Return the error of one item, which its caller knows nothing of."""
     details = dict(item.get("details") or {})
     field = str(details.pop("field", "")).removeprefix(f"items[{index}]").removeprefix(".")
     details.pop("index", None)
-    message = str(item["error"]).removeprefix(f"items[{index}]: ")
+    message = with_option_names(str(item["error"]))
     return api_error(
         _STATUS.get(str(item["code"]), 400), item | {"error": message, "details": details | ({"field": field} if field else {})}
     )

@@ -8,9 +8,11 @@ import inspect
 import os
 import sys
 import threading
+import time
 import warnings
-from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from collections import Counter
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from importlib import import_module
 from inspect import Parameter
 from typing import Any, Generic, ParamSpec, Protocol, Self, TypeVar, Unpack, cast, overload
@@ -20,36 +22,43 @@ from ._context import _current, running_job
 from ._definitions import HookRegistry, ModuleLoad, is_same, name_of, variables_of_main
 from ._dependencies import REFERENCE, dependencies, filled, items_of, load, references, send_around
 from ._equality import difference, outline
-from ._handles import AsyncAdded, AsyncClaimed
+from ._handles import AsyncAdded, AsyncClaimed, _without_payload
 from ._hooks import Hook, has_django, keep_transactions, outcome, surround, surround_async
 from ._inline import InlineClient, InlineJob, finish
 from ._io import has_loop, run
 from ._lifecycle import WorkerHook
 from ._logs import log_for, log_to_terminal
-from ._on_commit import in_transaction, on_commit
+from ._on_commit import add_on_commit
+from ._options import advice_for, check_options, checks_options, points_to, warn_ignored
 from ._output_capture import capture_output
 from ._results import text_of
 from ._signatures import bound, by_parameter, kind_of, signature_of
 from ._task_schedules import is_scheduled, set_schedules
 from ._tracing import Tracer, with_trace_tags
-from ._validation import problem_of, validated
+from ._validation import problem_of
 from ._values import ValueCodec
 from .aio import AsyncClient
 from .client import Added, Claimed, Client
 from .errors import Refuse
-from .jobs import Ability, Job, JobOptions, Seconds, as_sent, check_name, milliseconds
+from .jobs import Ability, Job, JobOptions, Seconds, check_ability, merged_options, milliseconds
 from .schedules import ScheduleOptions
-from .worker import Worker, is_coroutine_function, refuse_generator
+from .worker import TYPES_MAX, Worker, is_coroutine_function, refuse_generator
 
 P = ParamSpec("P")
 #: What a task's job produces, and what a plain call returns: the same, or the coroutine of an `async` function.
 R = TypeVar("R")
 C = TypeVar("C")
 H = TypeVar("H", bound=WorkerHook)
+F = TypeVar("F", bound=Callable[[Job, BaseException], object])
 
-#: The most types that one claim names.
-_TYPES_MAX = 100
-_ADD_INSTEAD = "use its `add`, in a test within `with app.inline():`"
+#: The longest delay of a job without a task, s, and for how many missing tasks the releases are counted.
+_UNKNOWN_DELAY_MAX, _UNKNOWN_TYPES_MAX = 60, 1000
+#: How long an `async` failure hook is awaited, s.
+_FAILURE_HOOK_TIMEOUT = 60
+_TASK_OPTIONS = (*ScheduleOptions.__annotations__, "workflow")
+_DEFINITION_OPTIONS = set(_TASK_OPTIONS) - JobOptions.__annotations__.keys()
+_WORKER_OPTIONS = ("queues", "exclude_queues", "concurrency", "drain", "burst", "log_level", "liveness_file")
+_ADD_INSTEAD = "call its `add` instead; in a test, do so within `with app.inline():`"
 
 
 class AddedTask(Added, Generic[R]):
@@ -86,6 +95,20 @@ class AsyncAddedTask(AsyncAdded, Generic[R]):
         return cast(R, self._values.load(await super().result(timeout)))
 
 
+@points_to(
+    {
+        "delay enqueue send defer": "`task.add(…)`, or `task.options(delay=60).add(…)` to run it 60 seconds later",
+        "apply_async send_with_options using set": "`task.options(delay=60).add(*args, **kwargs)`; the delay is in seconds",
+        "delay_on_commit apply_async_on_commit": "`task.add_on_commit(…)`",
+        "s si signature subtask": "jobs as arguments to chain tasks: `second.add(first.add(…))`",
+        "map starmap chunks": "`[task.add(it) for it in items]`",
+        "apply run": "`task(…)`, or `task.add(…)` within `with app.inline():`",
+        "retry": '`raise quorate.Retry("reason", after=60)`',
+        "request": "`quorate.current_job()`",
+        "update_state": "`quorate.current_job().progress(…)`",
+        "name": "`task.type`",
+    }
+)
 class Task(Generic[P, R, C]):
     """A function of an `App`. Calling it calls the function; `add` has a worker do so.
 
@@ -138,8 +161,16 @@ class Task(Generic[P, R, C]):
 
     def options(self, **options: Unpack[JobOptions]) -> Self:
         """Return the task with other options for its jobs: `send.options(delay=60).add("a@example.org")`."""
+        for name in options:
+            if name in _DEFINITION_OPTIONS:
+                warn_ignored(name, "it belongs in `@app.task(…)`, not in `options(…)`")
+            elif name not in JobOptions.__annotations__:
+                check_options([name], JobOptions.__annotations__, "a job", lenient=True)
+        return self._with(merged_options(self._options, options))
+
+    def _with(self, options: Mapping[str, Any]) -> Self:
         other = object.__new__(type(self))
-        other.__dict__ |= self.__dict__ | {"_options": {**self._options, **options}}
+        other.__dict__ |= self.__dict__ | {"_options": options}
         return other
 
     def add(self, /, *args: P.args, **kwargs: P.kwargs) -> AddedTask[R]:
@@ -156,7 +187,7 @@ class Task(Generic[P, R, C]):
         """
         if not has_django():
             raise RuntimeError("add_on_commit requires Django: with other libraries, call `add` after the commit")
-        self._app._add_on_commit(self._job(args, kwargs), "default")
+        add_on_commit(self._app, self._job(args, kwargs), "default")
 
     async def add_async(self, /, *args: P.args, **kwargs: P.kwargs) -> AsyncAddedTask[R]:
         """Add a call as a job, for asyncio."""
@@ -169,13 +200,23 @@ class Task(Generic[P, R, C]):
     def _job(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
         options: dict[str, Any] = {name: it for name, it in self._options.items() if name in JobOptions.__annotations__}
         given = options.get("depends_on") or ()
-        needs = [given] if isinstance(given, str) or _is_job(given) else list(given)
+        needs = [given] if isinstance(given, str) or not isinstance(given, Iterable) else list(given)
         payload: dict[str, Any] = {}
-        arguments = self._signature.bind(*args, **kwargs).arguments
+        try:
+            arguments = self._signature.bind(*args, **kwargs).arguments
+        except TypeError as error:
+            raise TypeError(f"{self.type}: {error}{self._call_advice(kwargs)}") from None
         needs += [it for name in arguments for it in items_of(arguments[name], self._is_rest(name)).values() if _is_job(it)]
         for name, value in arguments.items():
             payload[name] = self._send(name, value, needs)
         return options | ({"depends_on": needs} if needs else {}) | {"payload": payload}
+
+    def _call_advice(self, names: Iterable[str]) -> str:
+        """Explain a call that doesn't fit the function, if it looks like a call in Celery."""
+        for name in names:
+            if name not in self._signature.parameters and (advice := advice_for(name, JobOptions.__annotations__)):
+                return f". Job options go in `task.options(…).add(…)`; for {name!r}, {advice}"
+        return ". Instead of `self`, use `quorate.current_job()`" if "self" in self._signature.parameters else ""
 
     def _is_rest(self, name: str) -> bool:
         return self._signature.parameters[name].kind is Parameter.VAR_KEYWORD
@@ -235,7 +276,7 @@ class Task(Generic[P, R, C]):
         try:
             kept, change = values.dump(value)
         except Exception as error:  # A model's own code may raise anything.
-            kept, change = text_of(value), f" is kept as text, because it isn't JSON: {error}"
+            kept, change = text_of(value), f" is stored as text, because it isn't JSON: {error}"
         if change is not None:
             # What Pydantic has converted may have lost more than its types.
             await _note_change(job, value, change, is_whole=not values.converts or difference(value, kept) is None)
@@ -266,7 +307,7 @@ class Task(Generic[P, R, C]):
     def _ran(self, value: Any) -> Any:
         """Return a function's result. Raises `Refuse` if a decorator has hidden a `yield`, and no line has run."""
         if inspect.isasyncgen(value) or (inspect.isgenerator(value) and value.gi_code.co_name != "<genexpr>"):
-            raise Refuse(f"{self.type} has returned a generator: its function has a `yield`, so that calling it does no work")
+            raise Refuse(f"{self.type} returned a generator and did no work, because its function has a `yield`; remove it")
         return value
 
 
@@ -278,7 +319,7 @@ async def _check_result(job: AsyncClaimed, value: Any) -> None:
 
 async def _note_change(job: AsyncClaimed, value: Any, change: str, *, is_whole: bool) -> None:
     if not job.is_settled and job.lost is None:
-        log_for(job).warning("%s: a job that takes its result as an argument may fail: the result%s", job.id, change)
+        log_for(job).warning("job %s: a job that takes its result as an argument may fail: the result%s", job.id, change)
         await job._note({"change": text_of(change)[:200], "outline": outline(value) if is_whole else ""})
 
 
@@ -312,14 +353,26 @@ class _TaskDecorator(Protocol):
     def __call__(self, function: Callable[P, R], /) -> Task[P, R, R]: ...
 
 
+@points_to(
+    {
+        "send_task": '`app.client.add({"parameter": value}, type="task_name")`',
+        "autodiscover_tasks": '`quorate.App(modules=["shop.tasks"])`',
+        "conf config_from_object": 'the options of `quorate.App(…)` and `@app.task(queue="mail", cron="30 3 * * *")`',
+        "add_periodic_task on_after_configure": '`@app.task(every=30)` or `@app.task(cron="30 3 * * *")`',
+        "AsyncResult": "`app.client.get(id)`",
+        "control": "`app.client`, as in `app.client.cancel(id)`",
+        "start worker_main": "`app.run()`",
+    }
+)
 class App:
     """The tasks of a program: functions whose calls can be jobs, and the workers that do them.
 
-    `addresses`, `access_token`, `access_token_file` and `ca_file` are those of a `Client`, which is made at the first use: by
-    then `QUEUE_ADDR` must be set. `modules` are imported when a worker starts, for the tasks in them. With `logs`,
-    a job's `print`, its `logging` records and its traceback go into its output, which everyone who may read the job sees.
+    `addresses`, `access_token`, `access_token_file`, `ca_file` and `timeout` are those of a `Client`, which is made at the
+    first use: by then `QUEUE_ADDR` must be set. `modules` are imported when a worker starts, for the tasks in them.
+    With `logs`, a job's `print`, its `logging` records and its traceback go into its output, which the job's readers see.
     """
 
+    @checks_options
     def __init__(
         self,
         addresses: str | Sequence[str] | None = None,
@@ -329,14 +382,20 @@ class App:
         ca_file: str | os.PathLike[str] | None = None,
         modules: Sequence[str] = (),
         logs: bool = False,
+        timeout: Seconds | None = None,
     ) -> None:
         #: Whether its workers capture the output of jobs.
         self.logs = logs
+        self._timeout = None if timeout is None else milliseconds("timeout", timeout) / 1000
         self._make: Callable[[], AsyncClient] = lambda: AsyncClient(
-            addresses, access_token=access_token, access_token_file=access_token_file, ca_file=ca_file
+            addresses,
+            access_token=access_token,
+            access_token_file=access_token_file,
+            ca_file=ca_file,
+            timeout=30.0 if self._timeout is None else self._timeout,
         )
-        self._modules = modules
-        self._home = sys._getframe(1).f_globals.get("__name__", "")
+        self._modules = [modules] if isinstance(modules, str) else modules
+        self._home = sys._getframe(2).f_globals.get("__name__", "")
         self._clients: tuple[AsyncClient, Client] | None = None
         self._tasks: dict[str, Task[Any, Any, Any]] = {}
         self._around: HookRegistry[Hook] = HookRegistry()
@@ -344,6 +403,10 @@ class App:
         self._on_start: HookRegistry[WorkerHook] = HookRegistry()
         self._on_stop: HookRegistry[WorkerHook] = HookRegistry()
         self._tracers: dict[str, Tracer] = {}
+        self._on_failure: HookRegistry[Callable[[Job, BaseException], object]] = HookRegistry()
+        #: How many jobs without a task were released, by type.
+        self._unknown: Counter[str] = Counter()
+        self._unknown_lock = threading.Lock()
 
     def __reduce__(self) -> Any:
         """Let it cross to another process, which finds it by its name."""
@@ -372,6 +435,7 @@ class App:
     def _both_clients(self) -> tuple[AsyncClient, Client]:
         if self._clients is None:
             made = self._make()
+            made._tracers = self._tracers
             self._clients = made, Client._of(made)
         return self._clients
 
@@ -390,28 +454,7 @@ class App:
     async def _add(self, client: AsyncClient, job: dict[str, Any]) -> AsyncAdded:
         if not self._tracers:
             return await client.add(**self._tagged(job))
-        with ExitStack() as stack:
-            setters = [
-                stack.enter_context(it.send(job.get("queue") or "default", job["type"])) for it in self._tracers.values()
-            ]
-            added = await client.add(**self._tagged(job))
-            for set_attribute in setters:
-                set_attribute("messaging.message.id", added.id)
-            return added
-
-    def _add_on_commit(self, job: dict[str, Any], database: str | None, then: Callable[[], object] = lambda: None) -> None:
-        """Add a job and call `then`: after the commit if this Django database is in a transaction, or else at once."""
-
-        def add() -> None:
-            run(self._add(self.client._client, job))
-            then()
-
-        if database and in_transaction(database):
-            # The caller may change the arguments before the commit.
-            job["payload"] = validated(as_sent(None, job | {"payload": None}) | {"payload": job["payload"]})["payload"]
-            on_commit(database, add, f"{job['type']} {job.get('id', '')}".strip())
-        else:
-            add()
+        return await client._add_traced(job["payload"], _without_payload(job), self._tagged)
 
     @overload
     def task(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R, Coroutine[Any, Any, R]]: ...
@@ -426,8 +469,10 @@ class App:
         has the task's name, when they start. With `workflow`, each step has its own retries, errors are saved, and the job
         can receive messages and restart.
         """
-        for name in options:
-            check_name(name, ScheduleOptions, "option of a task")
+        check_options(options, _TASK_OPTIONS, "a task")
+        merged_options({}, options)
+        if isinstance(function, str):
+            raise TypeError(f"a task's name is an option: write `@app.task(type={function!r})`")
         if function is None:
             return lambda function: self._add_task(options, function, workflow)
         return self._add_task(options, function, workflow)
@@ -445,7 +490,10 @@ class App:
             try:
                 task._signature.bind()
             except TypeError as error:
-                raise TypeError(f"{task.type} runs by a schedule, so that its parameters need defaults: {error}") from None
+                raise TypeError(f"{task.type} runs on a schedule, so its parameters need defaults: {error}") from None
+        else:
+            for name in _DEFINITION_OPTIONS & options.keys() - {"cron", "every"}:
+                warn_ignored(name, f"the task {task.type} has no `cron` or `every`")
         if problem := task._name_problem():
             warnings.warn(problem, stacklevel=3)
         self._tasks[task.type] = task
@@ -455,7 +503,7 @@ class App:
         """Return the module that defines something now. If it is loaded again, forget its earlier tasks and hooks."""
         if (now := ModuleLoad.current()).file is not None:
             self._tasks = {name: it for name, it in self._tasks.items() if not now.repeats(it._module_load)}
-            for hooks in (self._around, self._tags, self._on_start, self._on_stop):
+            for hooks in (self._around, self._tags, self._on_start, self._on_stop, self._on_failure):
                 hooks.forget(now)
         return now
 
@@ -487,6 +535,22 @@ class App:
         self._on_stop.add(hook, self._module_load())
         return hook
 
+    def on_failure(self, hook: F) -> F:
+        """Call a plain or `async` function with the job and the exception when a job fails and won't be retried."""
+        refuse_generator(hook)
+        self._on_failure.add(hook, self._module_load())
+        return hook
+
+    def _report_failure(self, job: Job, error: BaseException, loop: asyncio.AbstractEventLoop | None = None) -> None:
+        """Run the failure hooks, and log their errors. `loop` is the event loop of the tasks, in another thread."""
+        for hook in self._on_failure.all:
+            try:
+                if inspect.isawaitable(begun := hook(job, error)):
+                    wait = functools.partial(asyncio.wait_for, outcome(begun), _FAILURE_HOOK_TIMEOUT)
+                    (asyncio.run_coroutine_threadsafe(wait(), loop).result(_FAILURE_HOOK_TIMEOUT) if loop else finish(wait))()
+            except Exception:
+                log_for(job).exception("job %s: the failure hook %s raised an exception", job.id, name_of(hook))
+
     @contextmanager
     def inline(
         self, *, run: bool = True, signals: Mapping[str, Any] | None = None, messages: Sequence[tuple[str, Any]] = ()
@@ -501,7 +565,8 @@ class App:
         process, or of a Python program that it starts, reaches a server meanwhile, except for that of the fixture
         `quorate_server`: their calls raise `QuorateError`.
         """
-        made = InlineClient(self._function_for, run=run, signals=signals or {}, messages=list(messages))
+        made = InlineClient(self._function_for, self._report_failure, run=run, signals=signals or {}, messages=list(messages))
+        made._tracers = self._tracers
         before, self._clients = self._clients, (made, Client._of(made))
         try:
             with _testing.instead(""):
@@ -515,10 +580,18 @@ class App:
         queues: Sequence[str] = (),
         concurrency: int = 1,
         drain: Seconds | None = None,
+        exclude_queues: Sequence[str] = (),
+        burst: bool = False,
+        log_level: int | str | None = None,
+        liveness_file: str | os.PathLike[str] | None = None,
         **ability: Unpack[Ability],
     ) -> Worker:
         """Return a worker for all tasks, which `run` would run. Without `queues` it takes turns at those that tasks name."""
-        return _AppWorker(self, queues, concurrency=concurrency, drain=drain, **ability)
+        options = _claim_options(ability) | {"concurrency": concurrency, "drain": drain, "burst": burst}
+        worker = _AppWorker(self, _names(queues), _names(exclude_queues), liveness_file=liveness_file, **options)
+        if log_level is not None:
+            log_to_terminal(log_level)
+        return worker
 
     def run(
         self,
@@ -528,6 +601,10 @@ class App:
         queues: Sequence[str] = (),
         concurrency: int = 1,
         drain: Seconds | None = None,
+        exclude_queues: Sequence[str] = (),
+        burst: bool = False,
+        log_level: int | str | None = None,
+        liveness_file: str | os.PathLike[str] | None = None,
         **ability: Unpack[Ability],
     ) -> None:
         """Work on jobs of all tasks until SIGTERM or Ctrl-C, then finish those that are under way.
@@ -535,7 +612,7 @@ class App:
         `concurrency` is how many jobs a process does at a time; `queues` are claimed from strictly in their order. With
         `processes` that many others do the work: each imports the app, one that ends is replaced, and a task beyond its
         `run_max` ends with its process. `jobs_per_process` requires `processes`: after that many jobs, a fresh process
-        takes over. The rest is as for `Worker`.
+        takes over. `exclude_queues` are skipped, and `log_level` is a level of `logging`. The rest is as for `Worker`.
         Raises `NotPermitted` when the servers refuse the access token.
         """
         import multiprocessing  # It takes a while, and only workers need it.
@@ -545,11 +622,15 @@ class App:
         if jobs_per_process is not None and processes is None:
             raise ValueError("jobs_per_process requires processes: set processes=1 or more")
         if processes is not None and sys.platform == "win32":
-            raise ValueError("processes doesn't work on Windows, which can't stop them gently: start several workers instead")
-        log_to_terminal()
-        options: dict[str, Any] = {"queues": queues, "concurrency": concurrency, "drain": drain, **ability}
+            raise ValueError(
+                "processes doesn't work on Windows, which can't stop child processes gracefully: start several workers instead"
+            )
+        log_to_terminal(log_level)
+        options = _claim_options(ability, "processes", "jobs_per_process")
+        options |= {"queues": queues, "exclude_queues": exclude_queues, "concurrency": concurrency, "drain": drain}
+        options |= {"burst": burst, "log_level": log_level, "liveness_file": liveness_file}
         worker = self.worker(**options)
-        set_schedules(self.client, {name: task._options for name, task in self._tasks.items()})
+        set_schedules(self.client, {name: task._options for name, task in self._tasks.items()}, worker._liveness_file)
         if processes is None:
             # A notebook has an event loop, and more to lose than a worker.
             worker._owns_process = threading.current_thread() is threading.main_thread() and not has_loop()
@@ -563,7 +644,7 @@ class App:
         """Name its tasks, their variables and its hooks, which another process must find, too."""
         hooks = [
             getattr(it, "__qualname__", "hook")
-            for it in (*self._around.all, *self._tags.all, *self._on_start.all, *self._on_stop.all)
+            for it in (*self._around.all, *self._tags.all, *self._on_start.all, *self._on_stop.all, *self._on_failure.all)
         ]
         variables = [name for task in self._tasks.values() for name in variables_of_main(task._function)]
         return sorted([*self._tasks, *self._tracers, *hooks, *variables])
@@ -576,10 +657,26 @@ class App:
         """Return the queues and the types that a worker claims by default. An empty list means all."""
         if not self._tasks:
             raise RuntimeError(
-                f"the app of {self._home} has no tasks: import the modules that have them, or name them in `modules`"
+                f"the app of {self._home} has no tasks: import the modules that define them, or list them in `modules`"
             )
         queues = dict.fromkeys(task._options.get("queue", "default") for task in self._tasks.values())
-        return list(queues), list(self._tasks) if len(self._tasks) <= _TYPES_MAX else []
+        return list(queues), list(self._tasks) if len(self._tasks) <= TYPES_MAX else []
+
+    def _task_types(self) -> list[str]:
+        """Return the types of jobs for which the app is known to have tasks."""
+        return list(self._tasks)
+
+    def _release_unknown(self, job: Claimed, name: str | None = None) -> None:
+        """Leave a job to a worker that has its task. The delay grows with the job's age, and with the number of such jobs."""
+        job._claimed._is_quiet, name = True, name or job.type
+        with self._unknown_lock:
+            key = job.type if job.type in self._unknown or len(self._unknown) < _UNKNOWN_TYPES_MAX else ""
+            count = self._unknown[key] = self._unknown[key] + 1
+        if count == 1:
+            message = "this worker has no task %s, and releases its jobs; if it was renamed, restore the name or cancel them"
+            log_for(job).warning(message, name)
+        age = time.time() - job.job.raw.get("added_at_ms", 0) / 1000
+        job.release(min(max(1, age, count / 10), _UNKNOWN_DELAY_MAX), reason=f"the worker has no task {name}", unstarted=True)
 
     def _result_type(self, type: str) -> ValueCodec | None:
         return self._tasks[type]._values("return") if type in self._tasks else None
@@ -587,14 +684,15 @@ class App:
     def _function_for(self, job: AsyncClaimed) -> Callable[[Any], Any]:
         task = self._tasks.get(job.type)
         if task is None:
-            return _leave
+            job._is_quiet = True
+            return self._release_unknown
         return task._do_async if task._is_async else task._do
 
 
 class _AppWorker(Worker):
     """A worker that has a function for each type of job."""
 
-    def __init__(self, app: App, queues: Sequence[str], **options: Any) -> None:
+    def __init__(self, app: App, queues: list[str], excluded: list[str], **options: Any) -> None:
         for module in app._modules:
             import_module(module)
         named, types = app._subscription()
@@ -604,7 +702,13 @@ class _AppWorker(Worker):
             for name in task._signature.parameters:
                 task._values(name)  # That Pydantic is missing is reported now, not by each job.
         options |= {"types": types, "client": app.async_client, "dependencies": True}
-        super().__init__(_leave, *(queues or named), **options)
+        claimed = [it for it in queues or named if it not in excluded]
+        if excluded and not claimed:
+            raise ValueError("exclude_queues leaves no named queue; list the queues to work on in `queues` (--queues)")
+        for name in set(excluded) - {*queues, *named}:
+            warn_ignored(f"exclude_queues={name}", f"the worker's queues are {', '.join(claimed)}")
+        super().__init__(app._release_unknown, *claimed, **options)
+        self._task_queues, self._types = named, app._task_types()
         self._app, self._takes_turns = app, bool(named) and not queues
         self._on_start, self._on_stop = app._on_start.all, app._on_stop.all[::-1]
         if app.logs:
@@ -624,12 +728,24 @@ class _AppWorker(Worker):
         self._turn(1)
         if self._app.logs:
             job._captures = True
+        if self._app._on_failure.all:
+            job._on_final_failure += (lambda error: self._app._report_failure(job.job, error, job._loop),)
         return self._app._function_for(job)
 
 
-def _leave(job: Claimed) -> None:
-    """Leave a job to a worker that has its function."""
-    job.release(1, reason="the worker has no task of this type", unstarted=True)
+def _names(queues: Sequence[str]) -> list[str]:
+    return [it.strip() for it in queues.split(",") if it.strip()] if isinstance(queues, str) else list(queues or ())
+
+
+def _claim_options(given: Mapping[str, Any], *others: str) -> dict[str, Any]:
+    """Return the options that an app's worker passes on to its claims. `others` are the caller's own options."""
+    options = dict(given)
+    for name in options.keys() & {"types", "client", "workflow"}:
+        warn_ignored(name, "an app's worker takes it from the app and its tasks")
+        del options[name]
+    check_options(options.keys() & {"queue"}, _WORKER_OPTIONS, "a worker")
+    check_ability(options, "a worker", *_WORKER_OPTIONS, *others)
+    return options
 
 
 def _unpickle_app(module: str, name: str, others: Sequence[str] = ()) -> App:
@@ -641,4 +757,4 @@ def _unpickle_app(module: str, name: str, others: Sequence[str] = ()) -> App:
 
 def _unpickle_task(owner: App | str, name: str, options: JobOptions) -> Any:
     task = owner._tasks[name] if isinstance(owner, App) else getattr(import_module(owner), name)
-    return task if task._options == options else task.options(**options)
+    return task if task._options == options else task._with(options)

@@ -8,7 +8,8 @@ from datetime import UTC, datetime
 from typing import Any, TypedDict
 from urllib.parse import quote, urlencode
 
-from .jobs import Seconds, State, as_sent, check_name, since_epoch
+from ._options import check_options
+from .jobs import Seconds, State, as_sent, since_epoch
 
 
 class JobFilter(TypedDict, total=False):
@@ -93,12 +94,12 @@ def as_where(filter: Mapping[str, Any]) -> dict[str, Any]:
     """Return a filter as `POST /work/bulk` takes it."""
     where: dict[str, Any] = {}
     for name, value in filter.items():
-        check_name(name, JobFilter, "condition on jobs")
+        check_options([name], JobFilter.__annotations__, "a filter")
         if name in ("state", "ids"):
             value = [value] if isinstance(value, str) else list(value or ())
         if value is None or value == []:
             # The servers would take it for no condition, and find more jobs than were meant.
-            raise ValueError(f"{name} is {filter[name]!r}: leave it out if it does not matter")
+            raise ValueError(f"{name} is {filter[name]!r}: leave it out to match all jobs")
         if name in ("added_before", "added_since", "ended_since", "ended_before"):
             where[f"{name}_ms"] = since_epoch(name, value)
         else:
@@ -109,7 +110,7 @@ def as_where(filter: Mapping[str, Any]) -> dict[str, Any]:
 def as_query(filter: Mapping[str, Any]) -> str:
     """Return a filter as the query of `GET /work/count`."""
     if "ids" in filter:
-        raise TypeError("ids is only for calls that change jobs: `get` shows a job")
+        raise TypeError("ids is only for calls that change jobs; use `get` to read a job")
     where = as_where(filter)
     where["tag"] = [f"{key}:{value}" for key, value in where.pop("tags", {}).items()]
     return urlencode(where, doseq=True, quote_via=quote)
@@ -117,8 +118,7 @@ def as_query(filter: Mapping[str, Any]) -> str:
 
 def as_change(changes: Mapping[str, Any]) -> dict[str, Any]:
     """Return changes as `POST /work/change` takes them."""
-    for name in changes:
-        check_name(name, JobChanges, "change of a job")
+    check_options(changes, JobChanges.__annotations__, "a change")
     body = as_sent(changes.get("payload"), {name: value for name, value in changes.items() if name != "payload"})
     del body["payload"]
     if "tags" in body:

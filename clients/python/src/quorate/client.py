@@ -11,9 +11,11 @@ from types import TracebackType
 from typing import Any, Literal, NoReturn, ParamSpec, Self, TypeVar, Unpack, cast, overload
 
 from ._context import _current
-from ._handles import AsyncAdded, AsyncClaimed
+from ._handles import AsyncAdded, AsyncClaimed, points_to_handle
 from ._io import in_a_loop, run
+from ._options import checks_options
 from ._step_options import StepOptions
+from ._tracing import Tracer
 from .aio import AsyncClient
 from .bulk import ErrorGroup, JobChanges, JobFilter
 from .errors import JobEnded
@@ -26,6 +28,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 
+@points_to_handle
 class Added:
     """A job that was added."""
 
@@ -162,6 +165,7 @@ class Claimed:
         """
         return run(self._claimed.wait_for(name, timeout, type=type))
 
+    @checks_options
     def options(self, *, max_attempts: int | None = None, result: bool = True) -> StepOptions:
         """Set options for a workflow's step: `job.options(max_attempts=5).step(…)`. With `result=False`, it returns `None`."""
         return StepOptions(self._claimed.options(max_attempts=max_attempts, result=result), self._run_step)
@@ -219,6 +223,7 @@ class Client:
     It may be made anywhere, and each process that uses it has connections of its own.
     """
 
+    @checks_options
     def __init__(
         self,
         addresses: str | Sequence[str] | None = None,
@@ -239,6 +244,10 @@ class Client:
             node_id=node_id,
             ca_file=ca_file,
         )._blocking()
+
+    @property
+    def _tracers(self) -> dict[str, Tracer]:
+        return self._client._tracers
 
     @classmethod
     def _of(cls, client: AsyncClient) -> Client:
@@ -395,16 +404,17 @@ class Client:
         self,
         *queues: str,
         types: Sequence[str] = (),
+        max: int | None = None,
         most: int = 1,
         wait: Seconds = 0,
         lease: Seconds | None = None,
         **ability: Unpack[Ability],
     ) -> list[Claimed]:
-        """Claim up to `most` jobs, strictly in the order of `queues`; of all that are not private if none is named.
+        """Claim up to `max` (or `most`) jobs, strictly in the order of `queues`; of all that are not private if none is named.
 
         Waits up to `wait` for the first of them. Their leases are kept until they are ended, or this client is gone.
         """
-        claimed = run(self._client.claim(*queues, types=types, most=most, wait=wait, lease=lease, **ability))
+        claimed = run(self._client.claim(*queues, types=types, max=max, most=most, wait=wait, lease=lease, **ability))
         return [Claimed(it) for it in claimed]
 
     def jobs(

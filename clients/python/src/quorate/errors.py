@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
+from ._options import checks_options
 from .jobs import Job, Seconds, as_pause, milliseconds
 
 
@@ -97,6 +99,15 @@ def api_error(status: int, body: dict[str, Any]) -> ApiError:
     return _BY_CODE.get(str(body.get("code")), ApiError)(status, body)
 
 
+def with_option_names(message: str) -> str:
+    """Return a server's message with the names that the caller wrote."""
+    message = re.sub(r"items\[\d+\](\.|: )", "", message)
+    message = re.sub(r"(?<![^ `])work_(id|type)\b", r"\1", message)
+    return re.sub(
+        r"`([\w.]+)_ms`( must)?", lambda it: f"`{it[1]}`" + (", converted to milliseconds, must" if it[2] else ""), message
+    )
+
+
 def needs_newer_log(error: Exception) -> bool:
     """Return whether a call was refused because the cluster hasn't switched to the log version that it requires."""
     return isinstance(error, WrongState) and "log_version" in error.details
@@ -113,7 +124,7 @@ class JobEnded(QuorateError):
     """A job whose result is wanted did not complete. `job` is the job as it ended."""
 
     def __init__(self, job: Job) -> None:
-        what = f"is {job.state}"
+        what: str = "was cancelled" if job.state == "cancelled" else job.state
         if job.dead_letter_of:
             end = "was deleted or completed without a result" if job.state == "completed" else what
             what = f"failed in queue {job.dead_letter_of}, and its dead letter {end}"
@@ -167,6 +178,7 @@ class Retry(Exception):
     #: For subclasses that don't call `__init__`.
     pause_share: Seconds | None = None
 
+    @checks_options
     def __init__(self, reason: str = "", *, after: Seconds | None = None, pause_share: Seconds | None = None) -> None:
         super().__init__(reason)
         # A wrong time raises within the job's function, so the job's error shows the line.

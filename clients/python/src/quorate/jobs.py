@@ -9,6 +9,8 @@ from datetime import datetime, timedelta
 from typing import Any, Literal, TypedDict
 
 from ._multidicts import checked_multidicts, has_multidicts
+from ._options import check_options, warn_ignored
+from ._retry_for import retry_policy
 from ._tags import fit_trace_tags
 from ._unique import key_of
 from .saved import SavedSummary
@@ -26,10 +28,12 @@ _SHARE_PAUSE_MAX = 24 * 3600 * 1000
 
 
 class Backoff(TypedDict, total=False):
-    """How long a job waits after its failed attempt n: `initial` · `factor`ⁿ⁻¹, at most `most`, ± `jitter`."""
+    """How long a job waits after its failed attempt n: `initial` · `factor`ⁿ⁻¹, at most `max`, ± `jitter`."""
 
     initial: Seconds
     factor: float
+    max: Seconds
+    #: Another name for `max`.
     most: Seconds
     jitter: float
 
@@ -59,9 +63,11 @@ class JobOptions(TypedDict, total=False):
     lease: Seconds
     #: How many times it may be tried.
     max_attempts: int
+    #: Instead of `max_attempts`: it gets enough attempts for its backoff delays to last this long.
+    retry_for: Seconds
     #: How long it waits after a failed attempt.
     backoff: Backoff
-    #: It expires when nobody claims it within this.
+    #: It expires unless it is claimed within this time after the enqueue. That includes its delay.
     expires_in: Seconds
     #: Jobs, or their ids, that must complete first.
     depends_on: Iterable[Any]
@@ -96,13 +102,16 @@ class Ability(TypedDict, total=False):
 
 _SPANS = {"delay": "delay_ms", "lease": "lease_ms", "expires_in": "expires_in_ms", "run_max": "run_max_ms"}
 _NAMES = {"id": "work_id", "type": "work_type"}
+_BACKOFF_SPANS = {"initial": "initial_ms", "max": "max_ms", "most": "max_ms"}
+#: The fields of the HTTP API that a claim passes on unchanged.
+_CLAIM_FIELDS = {"node_id", "session", "request_id", "labels", "lease_ms", "queue", "work_type", "work_types", "capabilities"}
 
 
 def milliseconds(name: str, span: Seconds) -> int:
     """Return a time span as the servers count it. Raises `ValueError` for none, with the name of the argument."""
     seconds = span.total_seconds() if isinstance(span, timedelta) else span
     if not isinstance(seconds, int | float) or not math.isfinite(seconds):
-        raise ValueError(f"{name} is {span!r}: it takes seconds, or a timedelta")
+        raise ValueError(f"{name} must be a number of seconds or a timedelta, got {span!r}")
     return round(seconds * 1000)
 
 
@@ -110,23 +119,51 @@ def as_pause(pause_share: Seconds | None) -> dict[str, int]:
     """Return the field of `fail` and `release` that pauses a share; none for 0. Raises `ValueError` if it is out of range."""
     pause = 0 if pause_share is None else milliseconds("pause_share", pause_share)
     if not 0 <= pause <= _SHARE_PAUSE_MAX:
-        raise ValueError(f"pause_share is {pause_share!r}: it must be from 0 to {_SHARE_PAUSE_MAX // 1000} seconds (24 hours)")
+        raise ValueError(f"pause_share must be from 0 to {_SHARE_PAUSE_MAX // 1000} seconds (24 hours), got {pause_share!r}")
     return {"pause_share_ms": pause} if pause else {}
 
 
 def since_epoch(name: str, at: datetime) -> int:
     """Return a point in time as the servers count it. Raises `ValueError` for none, with the name of the argument."""
     if not isinstance(at, datetime):
-        raise ValueError(f"{name} is {at!r}: it takes a datetime with a time zone")
+        raise ValueError(f"{name} must be a datetime with a time zone, got {at!r}")
     if at.tzinfo is None:
-        raise ValueError(f"{name} needs a time zone, such as datetime.now(UTC) has")
+        raise ValueError(f"{name} needs a time zone, as in datetime.now(UTC)")
     return round(at.timestamp() * 1000)
 
 
-def check_name(name: str, options: type, what: str) -> None:
-    """Raise `TypeError` for a name that these options do not have."""
-    if name not in options.__annotations__:
-        raise TypeError(f"{name!r} is no {what}: these are {', '.join(options.__annotations__)}")
+def check_ability(ability: Mapping[str, Any], what: str, *others: str) -> None:
+    """Raise `TypeError` for an unknown option of a claim or a worker. `others` are the caller's own options."""
+    if "queues" in ability:
+        raise TypeError(f"unknown option 'queues' for {what}; pass each queue as a positional argument")
+    for name in ability.keys() & {"max", "wait_ms"}:
+        warn_ignored(name, "a worker has `concurrency`, and `claim` has `max` and `wait`, in seconds")
+    check_options(ability.keys() - _CLAIM_FIELDS - {"max", "wait_ms"}, [*others, "lease", *Ability.__annotations__], what)
+
+
+def merged_options(general: Mapping[str, Any], specific: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the options of two levels. A specific `retry_for` replaces a general `max_attempts`, and vice versa."""
+    merged = {**general, **specific}
+    if specific.get("retry_for") is not None:
+        if specific.get("max_attempts") is not None:
+            raise ValueError("retry_for and max_attempts can't be combined; remove one of them")
+        merged.pop("max_attempts", None)
+    elif specific.get("max_attempts") is not None:
+        merged.pop("retry_for", None)
+    return merged
+
+
+def _as_backoff(backoff: Any) -> dict[str, Any]:
+    if not isinstance(backoff, Mapping):
+        raise TypeError(f'backoff must be a dict in seconds, like {{"initial": 5, "factor": 2, "max": 300}}, got {backoff!r}')
+    check_options((it for it in backoff if it not in ("initial_ms", "max_ms")), Backoff.__annotations__, "backoff")
+    if "max" in backoff and "most" in backoff:
+        raise ValueError("backoff has both `max` and its alias `most`; remove `most`")
+    return {
+        _BACKOFF_SPANS.get(key) or key: milliseconds(f"backoff[{key!r}]", it) if key in _BACKOFF_SPANS else it
+        for key, it in backoff.items()
+        if it is not None
+    }
 
 
 def as_sent(payload: Any, options: Mapping[str, Any]) -> dict[str, Any]:
@@ -135,23 +172,28 @@ def as_sent(payload: Any, options: Mapping[str, Any]) -> dict[str, Any]:
         payload, _ = checked_multidicts([payload, options.get("tags")])
     body: dict[str, Any] = {"payload": payload}
     for name, value in options.items():
+        if name not in JobOptions.__annotations__:
+            if value is not None:
+                check_options([name], JobOptions.__annotations__, "a job")
+            warn_ignored(name, "it is unknown for a job")
         if value is None:
             continue
-        check_name(name, JobOptions, "option of a job")
         if name in _SPANS:
             body[_SPANS[name]] = milliseconds(name, value)
         elif name == "run_at":
             body["run_at_ms"] = since_epoch(name, value)
         elif name == "depends_on":
             several = [value] if isinstance(value, str) or hasattr(value, "id") else value
+            if not isinstance(several, Iterable):
+                raise TypeError(f"depends_on must be a list of added jobs or their ids, got {value!r}")
             body[name] = [getattr(job, "id", job) for job in several]
         elif name == "backoff":
-            spans = {"initial": "initial_ms", "most": "max_ms"}
-            body[name] = {
-                spans.get(key, key): milliseconds(f"backoff[{key!r}]", it) if key in spans else it for key, it in value.items()
-            }
+            body[name] = _as_backoff(value)
         else:
             body[_NAMES.get(name, name)] = value
+    if "retry_for" in body:
+        body = merged_options({}, body)
+        body |= retry_policy(milliseconds("retry_for", body.pop("retry_for")), **body.get("backoff", {}))
     if body.get("unique") is True:
         body["unique"] = key_of(payload)
     elif body.get("unique") is False:

@@ -7,7 +7,8 @@ from dataclasses import dataclass, field
 from typing import Any, TypedDict
 from urllib.parse import quote
 
-from .jobs import Seconds, check_name, milliseconds
+from ._options import check_options
+from .jobs import Seconds, milliseconds
 
 
 class QueueSettings(TypedDict, total=False):
@@ -65,7 +66,7 @@ def as_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
     """Return settings as `PUT /queues/{name}` takes them."""
     body: dict[str, Any] = {}
     for name, value in settings.items():
-        check_name(name, QueueSettings, "setting of a queue")
+        check_options([name], QueueSettings.__annotations__, "a queue")
         body |= {f"{name}_ms": None if value is None else milliseconds(name, value)} if name in _SPANS else {name: value}
     return body
 

@@ -8,7 +8,8 @@ from datetime import UTC, datetime, timedelta
 from typing import Any, Literal
 from urllib.parse import quote
 
-from .jobs import JobOptions, Seconds, as_sent, check_name, milliseconds
+from ._options import check_options
+from .jobs import JobOptions, Seconds, as_sent, milliseconds
 
 
 class ScheduleOptions(JobOptions, total=False):
@@ -74,8 +75,10 @@ def as_schedule(payload: Any, options: Mapping[str, Any]) -> dict[str, Any]:
     of_job: dict[str, Any] = {}
     for name, value in options.items():
         if value is None:
+            if name not in ScheduleOptions.__annotations__:
+                of_job[name] = None  # `as_sent` warns of it.
             continue
-        check_name(name, ScheduleOptions, "option of a schedule")
+        check_options([name], ScheduleOptions.__annotations__, "a schedule")
         if name in JobOptions.__annotations__:
             of_job[name] = value
         elif name == "every":
@@ -88,5 +91,5 @@ def as_schedule(payload: Any, options: Mapping[str, Any]) -> dict[str, Any]:
 def path(name: str) -> str:
     """Return the path of a schedule."""
     if not name:
-        raise ValueError("a schedule has a name")
+        raise ValueError("the name of a schedule must not be empty")
     return f"/schedules/{quote(name, safe='')}"

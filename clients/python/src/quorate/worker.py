@@ -15,9 +15,11 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
 from contextvars import Context, copy_context
+from pathlib import Path
 from types import FunctionType, MethodType
 from typing import Any, Unpack
 
+from ._background import POLL_INTERVAL
 from ._clock import monotonic
 from ._context import _current
 from ._django_caches import Caches, restore_caches, save_caches
@@ -29,7 +31,8 @@ from ._io import has_loop, in_a_loop, with_real_clock
 from ._io import run as run_blocking
 from ._json import encoded
 from ._lifecycle import WorkerHook, run_hook, run_stop_hooks
-from ._logs import enable_logger, log, log_failure, log_for
+from ._logs import enable_logger, log, log_failure, log_for, log_started, log_startup
+from ._presence import Announcer, check_queues, keep_touching
 from ._results import cut, text_of
 from ._shared_memory import PendingClaim
 from ._signals import SignalHandler
@@ -38,10 +41,18 @@ from ._token import Secret
 from .aio import AsyncClient
 from .client import Added, Claimed, Client
 from .errors import ApiError, InvalidArgument, NotPermitted, QuorateError, Retry, StaleToken, TooLarge
-from .jobs import Ability, JobOptions, Seconds, milliseconds
+from .jobs import Ability, JobOptions, Seconds, check_ability, milliseconds
 
+#: The most types that one claim names.
+TYPES_MAX = 100
 #: How long one claim waits for jobs, s.
 _CLAIM_WAIT = 20.0
+#: The same for a `burst` worker while it has jobs, s.
+_BURST_WAIT = 0.2
+#: How long the first claim waits for the heartbeat process, and how long unsaved outcomes may delay the end of a drain, s.
+_HEARTBEAT_TIMEOUT, _FLUSH_TIMEOUT = 2.0, 1.0
+#: The most queues, and the most tasks, in the startup line.
+_NAMES_MAX = 20
 #: A worker prefetches this much work, s, and at most that many jobs.
 _PREFETCH_WINDOW, _PREFETCH_MAX = 0.02, 256
 #: A job that hasn't begun this long after its claim is requeued, s, so that other workers get it.
@@ -66,6 +77,7 @@ _TOKEN_ROTATION_TIMEOUT = 3.0
 _CLEANUP_TIMEOUT = 5.0
 
 _STOPPING = "the worker was stopping"
+_LOSSES = {"cancel_requested": "cancelled", "expired": "lease expired, because no heartbeat reached a server"}
 
 
 def current_job() -> Claimed | AsyncClaimed | None:
@@ -81,6 +93,7 @@ class Worker:
     raises, the job is tried again after its backoff; `Retry` and `Refuse` say otherwise. `concurrency` is how many jobs it
     has at a time: threads, or tasks. `drain` is how many seconds jobs that are under way may go on once it is told to end;
     then they are requeued, and the attempt doesn't count. With `workflow`, the function follows the rules of workflows.
+    With `burst`, it stops once no job is ready and none runs. It touches `liveness_file` every second, unless it is stuck.
     Calling the worker calls the function.
     """
 
@@ -95,6 +108,10 @@ class Worker:
     #: The hooks for its start and end.
     _on_start: Sequence[WorkerHook] = ()
     _on_stop: Sequence[WorkerHook] = ()
+    #: The queues that its tasks use.
+    _task_queues: Sequence[str] = ()
+    #: Whether it has ever run, and whether `stop` was called before that.
+    _has_run = _stops_at_once = False
 
     def __init__(
         self,
@@ -106,16 +123,22 @@ class Worker:
         drain: Seconds | None = None,
         client: AsyncClient | None = None,
         workflow: bool = False,
+        burst: bool = False,
+        liveness_file: str | os.PathLike[str] | None = None,
         **ability: Unpack[Ability],
     ) -> None:
-        if concurrency < 1:
-            raise ValueError("concurrency must be at least 1")
+        check_ability(ability, "a worker", "types", "concurrency", "drain", "client", "workflow", "burst", "liveness_file")
+        if not isinstance(concurrency, int | float) or concurrency < 1:
+            raise ValueError(f"concurrency must be at least 1, got {concurrency!r}")
         refuse_generator(function)
         self._function, self._concurrency, self._is_workflow = function, concurrency, workflow
         self._drain = None if drain is None else milliseconds("drain", drain) / 1000
         self._client = client or AsyncClient()
         self._adder = Client._of(self._client)
         self._queues = queues
+        self._burst, self._liveness_file = burst, Path(liveness_file).absolute() if liveness_file else None
+        #: The types of jobs that it has functions for. Empty means all.
+        self._types = [types] if isinstance(types, str) else list(types or ())
         self._claims: dict[str, Any] = {"types": types, "lease": lease, **ability}
         self._runs: set[_WorkerRun] = set()
         functools.update_wrapper(self, function, updated=())
@@ -130,6 +153,7 @@ class Worker:
         if module in sys.modules and getattr(sys.modules[module], str(name), None) is self:
             return name
         made = functools.partial(Worker, concurrency=self._concurrency, drain=self._drain, client=self._client, **self._claims)
+        made = functools.partial(made, burst=self._burst, liveness_file=self._liveness_file)
         return functools.partial(made, workflow=self._is_workflow), (self._function, *self._queues)
 
     def _function_for(self, job: AsyncClaimed) -> Callable[[Any], Any]:  # noqa: ARG002
@@ -152,7 +176,17 @@ class Worker:
         """Report an error of the worker itself."""
         enable_logger()
         # A refused token is no bug, so a traceback would only hide the advice.
-        log.error("%s: %s", message, error, exc_info=None if isinstance(error, NotPermitted) else error)
+        log.error("job %s: %s", message, error, exc_info=None if isinstance(error, NotPermitted) else error)
+
+    def _startup_line(self) -> str:
+        def listed(names: Sequence[str]) -> str:
+            more = f" and {len(names) - _NAMES_MAX} more" if len(names) > _NAMES_MAX else ""
+            return ", ".join(map(str, names[:_NAMES_MAX])) + more or "(all)"
+
+        return (
+            f"worker {self._client.node_id} started; servers: {listed(self._client._servers.in_force().urls)}; "
+            f"queues: {listed(self._queues)}; tasks: {listed(self._types)}; concurrency: {self._concurrency}"
+        )
 
     def _turn(self, turns: int) -> None:
         """Put a later queue first, if the queues take turns. The servers look at the others only when the first is empty."""
@@ -183,7 +217,11 @@ class Worker:
         await _WorkerRun(self).work()
 
     def stop(self) -> None:
-        """Claim nothing more. `run` and `work` return when the jobs that are under way have ended."""
+        """Claim nothing more. `run` and `work` return when the jobs that are under way have ended.
+
+        If the worker hasn't run yet, its first run returns without claiming a job.
+        """
+        self._stops_at_once = not self._has_run
         for run in list(self._runs):
             run.stop()
 
@@ -236,18 +274,23 @@ class _WorkerRun:
         self._gathered: asyncio.Event | None = None
         #: Functions that go on beyond the time limits of their jobs. They have no slots.
         self._overdue: set[asyncio.Task[None]] = set()
+        #: The types that the next claims ask for, so that no number of jobs without a task can starve the others.
+        self._preferred_types: list[str] = []
+        self._announcer = Announcer(self._client)
+        #: Tasks that are cancelled when the run ends.
+        self._background: list[asyncio.Task[None]] = []
 
     def stop(self) -> None:
         """Claim nothing more. Any thread may call it, and a signal's handler."""
         if self._process != os.getpid():
             return  # A child has a copy of this, and its parent goes on.
         self._start_drain()
-        log.info("claiming no more jobs, finishing those under way (Ctrl-C or SIGTERM again: requeue them)")
+        log.info("stopping: claiming no more jobs, and finishing the running jobs (Ctrl-C or SIGTERM again requeues them)")
         self._is_stopping = True
         if self._loop is not None:
             self._loop.call_soon_threadsafe(self._wake.set)
             if self._worker._drain is not None:
-                self._loop.call_soon_threadsafe(self._loop.call_later, self._worker._drain, self._end_drain)
+                self._loop.call_soon_threadsafe(self._loop.call_later, self._worker._drain, self._on_drain_timeout)
 
     def give_up(self) -> None:
         """Requeue all jobs, none of them with a counted attempt."""
@@ -258,6 +301,19 @@ class _WorkerRun:
         """Have the running jobs release themselves at their next step or checkpoint, unless they must run only once."""
         for job in list(self._under_way.values()):
             job._is_draining = job._max_attempts != 1
+
+    def _on_drain_timeout(self) -> None:
+        """End the drain, after one more try to save the outcomes of workflows: a release with unsaved outcomes fails a job."""
+
+        async def flush(job: Any) -> None:
+            flushing = job._workflow.saves.flush_now()
+            await (flushing if job._is_async else self._threads.call(lambda: run_blocking(flushing)))
+
+        if behind := [it for it in self._under_way.values() if it._workflow and it._workflow.saves.is_behind]:
+            tries = (asyncio.wait_for(flush(it), _FLUSH_TIMEOUT) for it in behind)
+            asyncio.gather(*tries, return_exceptions=True).add_done_callback(lambda _: self._end_drain())
+        else:
+            self._end_drain()
 
     def _end_drain(self) -> None:
         """Requeue the unfinished jobs. Finished jobs are still reported."""
@@ -294,8 +350,8 @@ class _WorkerRun:
             self._free(task)
             if self._worker._is_replaced or len(self._overdue) > self._worker._concurrency + _OVERDUE_MAX:
                 self._is_stopping = self._is_stuck = True
-            message = "%s has exceeded its run_max, and its function goes on: "
-            message += "this worker ends" if self._is_stuck else "other jobs get its slot"
+            message = "job %s exceeded its run_max and is still running; "
+            message += "exiting" if self._is_stuck else "freeing its slot"
             self._log_thread.submit(functools.partial(log_for(job).error, message, job.id))
 
     def _on_refusal(self, refusal: ApiError) -> None:
@@ -305,7 +361,7 @@ class _WorkerRun:
         if self._refused is None or self._refused[0] != token.current:
             self._refused = token.current, monotonic()
             if token.file:
-                log.warning("the access token is refused: %s", refusal)
+                log.warning("the access token was rejected: %s", refusal)
         if self._refusal is None and not (token.file and monotonic() - self._refused[1] < _TOKEN_ROTATION_TIMEOUT):
             self._refusal, self._is_stopping, self._has_given_up = refusal, True, True
             self._leave_all()
@@ -323,23 +379,32 @@ class _WorkerRun:
         isolate_event_loops()
         self._log_thread = SerialThread("quorate-log")
         self._worker._runs.add(self)
+        self._is_stopping |= self._worker._stops_at_once and not self._worker._has_run
+        self._worker._has_run = True
         try:
+            if (file := self._worker._liveness_file) is not None:
+                file.touch()
+                self._background.append(asyncio.create_task(keep_touching(file)))
             for hook in self._worker._on_start:
                 await run_hook(hook, self._threads)
             enable_logger()
             try:
+                log_startup(self._worker._startup_line())
                 with self._leases.claims() as self._pending_claim:
                     await self._work()
+                await self._announcer.stop()
             finally:
                 await self._clean_up()
         except Exception as error:
             if self._worker._is_replaced:  # `multiprocessing` only prints the error, and bypasses `sys.excepthook`.
-                report = functools.partial(self._worker._log_error, "this worker process ends", error)
+                report = functools.partial(self._worker._log_error, "the worker process is exiting", error)
                 await run_stop_hooks(
                     [report, *self._worker._flushes()], self._threads, _CLEANUP_TIMEOUT, self._worker._log_error
                 )
             raise
         finally:
+            for task in self._background:
+                task.cancel()
             self._worker._runs.discard(self)
             self._threads.end()
             self._log_thread.end()
@@ -353,11 +418,18 @@ class _WorkerRun:
         )
 
     async def _work(self) -> None:
-        self._leases.prepare(may_kill=self._worker._owns_process)
+        is_watched = self._leases.start_worker(may_kill=self._worker._owns_process)
         self._leases.on_refusal.add(self._forward_refusal)
         self._leases.on_overdue.add(self._forward_overdue)
         claiming: asyncio.Task[None] | None = None
         try:
+            self._background += [
+                asyncio.create_task(self._announcer.run(self._worker._concurrency)),
+                asyncio.create_task(check_queues(self._client, self._worker._queues, self._worker._task_queues)),
+            ]
+            deadline = monotonic() + _HEARTBEAT_TIMEOUT
+            while not (is_watched.is_set() or self._is_stopping) and monotonic() < deadline:  # noqa: ASYNC110
+                await asyncio.sleep(POLL_INTERVAL)
             while not self._is_stopping and (self.jobs_left or self._under_way):
                 self._begin()
                 # A claim waits until half of the prefetched jobs have begun, so that it gets many jobs.
@@ -382,11 +454,9 @@ class _WorkerRun:
             await self._finish()
         finally:
             # The timer of the last drops ends with this event loop.
-            self._leases.flush_dropped()
+            self._leases.stop_worker(may_kill=self._worker._owns_process)
             self._leases.on_refusal.discard(self._forward_refusal)
             self._leases.on_overdue.discard(self._forward_overdue)
-            if self._worker._owns_process:
-                self._leases.prepare(may_kill=False)
             # Ends of jobs may still be on their way, and a job that comes with one must be requeued.
             self._is_stopping = True
             self._leave_all()
@@ -410,7 +480,7 @@ class _WorkerRun:
                 sys.stdout.flush()
             os._exit(int(self._is_stuck))
         if self._is_stuck:
-            raise RuntimeError("too many functions go on beyond their run_max, and only the end of this process ends them")
+            raise RuntimeError("too many jobs are still running after their run_max; restart this process to stop them")
 
     def _free_capacity(self) -> int:
         """Return how many more jobs the worker may claim."""
@@ -467,8 +537,8 @@ class _WorkerRun:
     def _claim_deadline(self) -> float:
         return monotonic() + _START_TIMEOUT if self._under_way else float("inf")
 
-    async def _take(self, claim: dict[str, Any], send_claim: Callable[[], Awaitable[list[dict[str, Any]]]]) -> None:
-        """Make a claim that the heartbeat process knows of. Its jobs become ready, unless they can't wait for a slot."""
+    async def _take(self, claim: dict[str, Any], send_claim: Callable[[], Awaitable[list[dict[str, Any]]]]) -> int:
+        """Make a claim that the heartbeat process knows of, and count its jobs. Those that can wait for a slot become ready."""
         self._pending_claim.open(encoded(claim), self._claim_deadline())
         try:
             jobs = self._hold(claim, await send_claim())
@@ -488,6 +558,7 @@ class _WorkerRun:
                 await _release(unwanted, BUSY)
         finally:
             self._ready.extend(kept)
+        return len(jobs)
 
     def _hold(self, claim: dict[str, Any], items: list[dict[str, Any]]) -> list[AsyncClaimed]:
         """Return the jobs of a claim, and have the heartbeat process watch them."""
@@ -521,8 +592,14 @@ class _WorkerRun:
         """Wait for jobs, through whatever happens to the servers."""
         claim = self._client._as_claim(self._worker._queues, **self._worker._claims) | {"max": most}
         since = self._failing_since = self._failing_since or monotonic()
+        is_last = self._worker._burst and not (self._under_way or self._ready or self._reports)
+        waits = 0 if is_last else _BURST_WAIT if self._worker._burst else _CLAIM_WAIT
+        if types := self._preferred_types:
+            claim["work_types"], self._preferred_types, waits, is_last = types[:TYPES_MAX], types[TYPES_MAX:], 0, False
         try:
-            await self._take(claim, lambda: self._client._claim(claim, _CLAIM_WAIT))
+            if not await self._take(claim, lambda: self._client._claim(claim, waits)) and is_last:
+                log.info("no job is ready; exiting (burst)")
+                self._is_stopping = True
             self._failing_since = None
         except QuorateError as error:
             if isinstance(error, ApiError) and error.status == 401:
@@ -530,7 +607,7 @@ class _WorkerRun:
             elif isinstance(error, ApiError) and not error.retryable:
                 raise
             else:
-                log.warning("no jobs for now: %s", error)
+                log.warning("can't claim jobs, retrying: %s", error)
                 if monotonic() - since >= _OUTAGE_AFTER:
                     self._failing_since = float("inf")
                     self._log_thread.submit(functools.partial(self._worker._log_error, "the worker can't claim jobs", error))
@@ -555,15 +632,20 @@ class _WorkerRun:
             else self._mean_duration * 0.9 + min(lasted, self._mean_duration * 4 + 1e-4) * 0.1
         )
         if job.lost is not None:
-            log_for(job).warning("%s isn't this worker's any more: %s", job.id, job.lost)
+            why = "timed out" if job._has_timed_out else _LOSSES.get(job.lost, "lease lost")
+            log_for(job).warning("job %s (%s): %s; its result is discarded", job.id, job.type, why)
             if job.attempt == job._max_attempts and not (
                 job._has_timed_out or job.is_settled or job._resumes or job.lost == "cancel_requested"
             ):
-                log_failure(job, "has lost its lease", TimeoutError(f"{job.type}: the lease ended before the function"))
+                log_failure(job, "lost its lease", TimeoutError(f"{job.type}: the lease expired while the task was running"))
         elif (failed := job._failure if job.is_settled else error) is not None:
             log_failure(job, f"failed after {lasted:.3f} s", failed)
+        elif job._is_quiet:
+            self._preferred_types = self._preferred_types or self._worker._types
+            self.jobs_left += 1
         elif log.isEnabledFor(logging.INFO):
-            log_for(job).info("%s %s after %.3f s", job.id, (job._steps and job._steps.calls.end) or "ended", lasted)
+            end = (job._steps and job._steps.calls.end) or ("was requeued" if job._was_released else "completed")
+            log_for(job).info("job %s (%s) %s after %.3f s", job.id, job.type, end, lasted)
         if not job.is_settled and job.lost is None:
             await self._settle(job, result, error)
             if job._was_last_attempt and (failed := error or job._failure) is not None:
@@ -698,8 +780,8 @@ class _WorkerRun:
             job._return()
             return False
         self._has_begun = True
-        if log.isEnabledFor(logging.INFO):
-            log_for(job).info("%s begins: %s, attempt %d", job.id, job.type, job.attempt)
+        if not job._is_quiet:
+            log_started(job)
         return True
 
     async def _report(self, job: AsyncClaimed, result: Any, error: BaseException | None) -> None:
@@ -710,29 +792,31 @@ class _WorkerRun:
                     return await job.complete(result)
                 return await job.fail(**failure(error, job._masked))
             except StaleToken as stale:
-                log_for(job).warning("%s was given to another worker: %s", job.id, stale)
+                log_for(job).warning("job %s: lease lost; its result is discarded: %s", job.id, stale)
                 return None
             except (TypeError, ValueError, RecursionError) as problem:
                 # The work is done all the same.
-                log_for(job).warning("%s: its result is kept as text, for it isn't JSON: %s", job.id, problem)
+                log_for(job).warning("job %s: its result is stored as text, because it isn't JSON: %s", job.id, problem)
                 result = text_of(result)
                 continue
             except TooLarge:
-                log_for(job).warning("%s: its result is too large, and only its beginning is kept", job.id)
+                log_for(job).warning("job %s: its result exceeds 256 KiB and is truncated", job.id)
                 result = cut(result)
                 continue
             except ApiError as refusal:
                 if refusal.status == 401:
                     self._on_refusal(refusal)
                 elif isinstance(refusal, InvalidArgument) and error is None and not isinstance(result, str):
-                    log_for(job).warning("%s: its result is kept as text, because the server refuses it: %s", job.id, refusal)
+                    log_for(job).warning(
+                        "job %s: its result is stored as text, because the server rejected it: %s", job.id, refusal
+                    )
                     result = cut(result)
                     continue
                 elif not refusal.retryable:
-                    log_for(job).warning("%s: what became of it is refused: %s", job.id, refusal)
+                    log_for(job).warning("job %s: the server rejected its outcome: %s", job.id, refusal)
                     error, result = (refusal, None) if error is None else (QuorateError(str(refusal)), None)
             except QuorateError as problem:
-                log_for(job).warning("%s: the queue doesn't know yet what became of it: %s", job.id, problem)
+                log_for(job).warning("job %s: can't report its outcome, retrying: %s", job.id, problem)
             await asyncio.sleep(_RETRY_DELAY)
         return None
 
@@ -769,7 +853,7 @@ def _called(function: Callable[..., Any]) -> list[Any]:
 def refuse_generator(function: Callable[..., Any]) -> None:
     """Raise `TypeError` if a call of the function doesn't run it."""
     if any(inspect.isgeneratorfunction(it) or inspect.isasyncgenfunction(it) for it in _called(function)):
-        raise TypeError(f"{function} has a `yield`: calling it does no work")
+        raise TypeError(f"{function} has a `yield`, so calling it does no work; remove the `yield`")
 
 
 def is_coroutine_function(function: Callable[..., Any]) -> bool:
@@ -802,6 +886,8 @@ def worker(
     drain: Seconds | None = None,
     client: AsyncClient | None = None,
     workflow: bool = False,
+    burst: bool = False,
+    liveness_file: str | os.PathLike[str] | None = None,
     **ability: Unpack[Ability],
 ) -> Callable[[Callable[[Any], Any]], Worker]:
     """Make a `Worker` of the function below: `@worker("mail")`."""
@@ -814,5 +900,7 @@ def worker(
         drain=drain,
         client=client,
         workflow=workflow,
+        burst=burst,
+        liveness_file=liveness_file,
         **ability,
     )

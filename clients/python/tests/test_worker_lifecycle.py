@@ -1,0 +1,155 @@
+"""What a worker says, when it stops, and what it does with jobs that it can't run."""
+
+import asyncio
+import logging
+import re
+import signal
+import subprocess
+import sys
+import threading
+
+import pytest
+from servers import until
+from test_examples import running
+from test_next import Queue, serve
+
+import quorate
+from pytest_quorate import free_ports
+from quorate._signals import SignalHandler
+
+__all__ = ["serve"]
+
+
+@pytest.fixture
+def app(server, caplog):
+    caplog.set_level(logging.INFO, "quorate")
+    return quorate.App(server.address)
+
+
+def test_a_burst_runs_follow_up_jobs_and_skips_delayed_and_excluded_jobs(app, caplog):
+    @app.task(queue="burst")
+    def count(left):
+        if left:
+            count.add(left - 1)
+
+    app.task(queue="excluded", type="other")(lambda: None).add()
+    first, _ = count.add(2), count.options(delay=600).add(0)
+    app.worker(burst=True, concurrency=2, exclude_queues="excluded").run()
+    assert app.client.count(queue="burst", state="completed") == 3
+    assert app.client.count(queue="excluded", state="pending") == 1
+    assert re.fullmatch(
+        r"worker \S+ started; servers: \S+; queues: burst; tasks: count, other; concurrency: 2", caplog.messages[0]
+    )
+    assert f"job {first.id} (count) completed after" in caplog.text
+
+
+def test_a_mistyped_queue_is_reported(app, caplog):
+    app.task(queue="mail", type="send")(lambda: None)
+    with running(app.worker(queues=["mail", "mial"])):
+        until(lambda: "queue 'mial' doesn't exist yet; did you mean 'mail'?" in caplog.text)
+    assert caplog.text.count("doesn't exist") == 1
+
+
+def test_jobs_without_a_task_dont_starve_newer_jobs(app, caplog):
+    tasks = [app.task(queue="renamed", type=f"t{it}")(lambda: worker.stop()) for it in range(101)]
+    old = app.client.add_all([{}] * 300, queue="renamed", type="old")
+    new = tasks[-1].add()
+    with running(worker := app.worker()):
+        new.result(20)
+    assert app.client.get(old[0].id).attempts[0].reason == "the worker has no task old"
+    assert app.client.get(old[-1].id).attempts == []
+    assert caplog.text.count("has no task old") == 1
+    assert "(old)" not in caplog.text
+
+
+def test_failure_hooks_see_only_the_last_attempt(app):
+    seen = []
+    app.on_failure(lambda *_: 1 / 0)
+
+    @app.on_failure
+    async def note(job, error):
+        seen.append((job.attempt, type(error), asyncio.get_running_loop() is error.args[0]))
+
+    @app.task(queue="failing", max_attempts=2, backoff={"initial": 0})
+    async def fail():
+        raise KeyError(asyncio.get_running_loop())
+
+    with running(app.worker()):
+        fail.add().wait(20)
+    with app.inline(), pytest.raises(KeyError):
+        fail.add()
+    assert seen == [(2, KeyError, True), (2, KeyError, False)]
+
+
+def test_a_stop_before_the_first_run_is_remembered(app):
+    job = app.task(queue="stopped", type="work")(lambda: None).add()
+    (worker := app.worker(burst=True)).stop()
+    worker.run()
+    assert app.client.get(job.id).attempts == []
+    worker.run()
+    assert app.client.get(job.id).state == "completed"
+
+
+def test_the_liveness_file_is_touched_in_an_outage_but_not_while_stuck(tmp_path, monkeypatch):
+    monkeypatch.setattr("quorate._presence._TOUCH_INTERVAL", 0.01)
+    monkeypatch.setattr("quorate.aio._CLEANUP_TIMEOUT", 0.01)
+    file, client = tmp_path / "alive", quorate.AsyncClient(f"127.0.0.1:{free_ports()[0]}")
+
+    async def main():
+        working = asyncio.create_task((worker := quorate.Worker(print, client=client, liveness_file=file)).work())
+        for _ in range(2):
+            await asyncio.to_thread(until, file.exists)
+            file.unlink()
+            threading.Event().wait(0.05)
+            assert not file.exists()
+        worker.stop()
+        await working
+
+    asyncio.run(main())
+
+
+def test_an_idle_worker_has_a_waiting_heartbeat_and_announces_itself(serve, monkeypatch):
+    calls, answer = [], Queue.answer
+
+    def record(self, path, body):
+        calls.append((path, body))
+        return (200, {}) if path == "/work/announce" else answer(self, path, body)
+
+    monkeypatch.setattr(Queue, "answer", record)
+    with running(worker := quorate.Worker(print, concurrency=3, client=quorate.AsyncClient(serve([]).address, node_id="w"))):
+        until(lambda: ("/work/heartbeat", {"node_id": "w", "items": [], "wait_ms": 20_000}) in calls)
+        until(lambda: all(it._announcer._has_announced for it in worker._runs))
+    announced = [body for path, body in calls if path == "/work/announce"]
+    assert announced == [{"node_id": "w", "concurrency": 3}, {"node_id": "w", "stopped": True}]
+
+
+def test_a_worker_that_exits_after_a_step_loses_its_job_before_the_lease_ends(server, client):
+    job = client.add(queue="dying", lease=600)
+    source = "quorate.Worker(lambda job: os._exit(job.step('a', int)), 'dying', client=quorate.AsyncClient(sys.argv[1])).run()"
+    command = [sys.executable, "-c", f"import os, sys, quorate; {source}", server.address]
+    assert b"queues: dying" in subprocess.run(command, capture_output=True, timeout=30).stderr
+    until(lambda: client.get(job.id).state in ("pending", "scheduled"))
+
+
+def test_each_add_has_one_span(app):
+    from opentelemetry.sdk.trace import TracerProvider
+    from opentelemetry.sdk.trace.export import SimpleSpanProcessor
+    from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
+
+    from quorate.otel import instrument
+
+    (provider := TracerProvider()).add_span_processor(SimpleSpanProcessor(spans := InMemorySpanExporter()))
+    instrument(app, tracer_provider=provider)
+    jobs = [app.task(type="traced")(lambda: None).add(), app.client.add(), *app.client.add_all([1])]
+    for job, span in zip(jobs, spans.get_finished_spans(), strict=True):
+        assert f"{span.context.span_id:016x}" in app.client.get(job.id).tags["traceparent"]
+
+
+def test_a_third_signal_doesnt_interrupt_the_release_of_jobs(monkeypatch):
+    released = []
+    handler = SignalHandler(list, lambda: released.append(handler._handle(signal.SIGTERM, None)))
+    handler._handle(signal.SIGTERM, None)
+    monkeypatch.setattr("quorate._clock.monotonic", lambda: 1e12)
+    with pytest.raises(SystemExit):
+        handler._handle(signal.SIGTERM, None)
+    assert released == [None]
