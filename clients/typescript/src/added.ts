@@ -3,7 +3,7 @@
 import { platform } from "#platform";
 
 import { JobEnded } from "./errors.js";
-import { redirectMethods } from "./foreign-members.js";
+import { redirectProperties } from "./foreign-members.js";
 import { hasSucceeded, type Job, type Json } from "./jobs.js";
 import { intactResult } from "./results.js";
 
@@ -33,7 +33,7 @@ export class Added<Result = Json | undefined> {
   }
 }
 
-redirectMethods(Added.prototype, "job", {
+redirectProperties(Added.prototype, "job", {
   waitUntilFinished: "`job.result({ timeoutMs })`",
   get: "`job.result({ timeoutMs })`",
   getState: "`(await client.get(job.id)).state`",

@@ -6,7 +6,7 @@ import type { NextClaimOptions } from "./claims.js";
 import { ApiError, lacksWorkflows, needsNewerLog, QuorateError, Refuse, Retry, Suspended, WORKFLOWS_NEED, type PauseOptions } from "./errors.js";
 import { failureOf, type Failure } from "./failures.js";
 import { rethrowWithOptionNames } from "./field-names.js";
-import { redirectMethods, redirectProperties } from "./foreign-members.js";
+import { redirectProperties } from "./foreign-members.js";
 import {
   newRunStates, RunState, runStateAt, setIfOpen, type HeartbeatCommand, type LostLease, type RunStateSlot,
 } from "./heartbeat-messages.js";
@@ -534,8 +534,10 @@ export class Claimed {
   }
 }
 
-redirectProperties(Claimed.prototype, "job", { data: "`job.payload`", name: "`job.job.type`", attemptsMade: "`job.attempt`, which starts at 1" });
-redirectMethods(Claimed.prototype, "job", {
+redirectProperties(Claimed.prototype, "job", {
+  data: "`job.payload`",
+  name: "`job.job.type`",
+  attemptsMade: "`job.attempt`, which starts at 1",
   updateProgress: "`job.progress(value)`",
   updateData: "`job.checkpoint(value)` and `job.lastCheckpoint()`",
   moveToDelayed: "`job.release(delayMs)`",

@@ -11,7 +11,7 @@ import { asClaim, type ClaimOptions, type NextClaimOptions } from "./claims.js";
 import { ApiError, lacksWorkflows, WORKFLOWS_NEED, type ErrorBody } from "./errors.js";
 import { rethrowWithOptionNames, withOptionNames } from "./field-names.js";
 import { asQuery, asWhere, errorGroupOf, type ErrorGroup, type JobFilter } from "./filters.js";
-import { checkAddArguments, redirectMethods } from "./foreign-members.js";
+import { checkAddArguments, redirectProperties } from "./foreign-members.js";
 import {
   newRunStates, RunState, runStateAt, setIfOpen, type HeartbeatCommand, type HeldLease, type LostLease, type SharedRunStates,
 } from "./heartbeat-messages.js";
@@ -528,9 +528,9 @@ export class Client {
   }
 
   /** Tells the servers that a worker starts. For `Worker`. */
-  addWorker(worker: object, concurrency: number): Promise<void> {
+  addWorker(worker: object, concurrency: number, stopping: AbortSignal): Promise<void> {
     this.#checkInline();
-    return this.#presence.join(worker, concurrency);
+    return this.#presence.join(worker, concurrency, stopping);
   }
 
   /** Tells the servers that a worker has stopped. For `Worker`. */
@@ -671,7 +671,7 @@ export class Client {
   }
 }
 
-redirectMethods(Client.prototype, "client", {
+redirectProperties(Client.prototype, "client", {
   addBulk: "`client.addBatch([{ type, payload, ...options }])`",
   getJob: "`client.get(id)`",
   getJobs: "`client.list({ queue, state })`",

@@ -2,7 +2,7 @@
 
 import { warnOnce, type WarningHandler } from "./logs.js";
 
-/** Adds methods that throw an error with their replacement. */
+/** Adds methods that throw an error with their replacement. Only for objects that programs don't test for such methods. */
 export function redirectMethods(target: object, owner: string, replacements: Record<string, string>): void {
   for (const [name, replacement] of Object.entries(replacements)) {
     const value = (): never => { throw new TypeError(`${owner}.${name}() doesn't exist; use ${replacement}`); };
@@ -10,7 +10,7 @@ export function redirectMethods(target: object, owner: string, replacements: Rec
   }
 }
 
-/** Adds properties that warn when they are read. They stay `undefined` and assignable, so `job.data ?? job.payload` works. */
+/** Adds properties that warn when they are read. They stay `undefined` and assignable, so `worker.close?.()` and shims work. */
 export function redirectProperties(target: object, owner: string, replacements: Record<string, string>): void {
   for (const [name, replacement] of Object.entries(replacements)) {
     Object.defineProperty(target, name, {

@@ -39,6 +39,9 @@ const OTHER_NAMES: Record<string, string> = {
   ratePerSecond: "limiter ratelimit rate",
 };
 
+/** Of those, the names that a program's own settings often have. They may be unrelated, so they only warn. */
+const COMMON_NAMES = "host hostname port url baseurl server token password apikey batch tasks".split(" ");
+
 /** The values of options that differ from their counterparts. */
 const VALUES: Record<string, string> = {
   addresses: 'Quorate servers, such as "http://127.0.0.1:8770"',
@@ -88,7 +91,10 @@ export function checkOptions(options: unknown, types: OptionTypes, what: string,
     warnOnce(`the options for ${what} must be an object, so this ${typeof options} is ignored; the options are ${Object.keys(types).join(", ")}`, warn);
     return;
   }
-  for (const [name, value] of Object.entries(options) as [string, unknown][]) {
+  for (const name of Object.keys(options)) {
+    // The getter of an unrelated setting may throw.
+    const isUnread = !Object.hasOwn(types, name) && Object.getOwnPropertyDescriptor(options, name)?.get !== undefined;
+    const value: unknown = isUnread || Reflect.get(options, name);
     if (value == null) continue;
     if (!Object.hasOwn(types, name)) {
       const { message, isMistake, meant = "" } = unknownOption(name, Object.keys(types), what);
@@ -110,7 +116,7 @@ export function unknownOption(name: string, known: string[], what: string): { me
   const value = meant?.endsWith("Ms") ? "milliseconds" : VALUES[meant ?? ""];
   const fix = meant === undefined ? find(MOVED) : `use ${meant}${value ? ` (${value})` : ""}`;
   const advice = fix ?? find(ADVICE) ?? `the options are ${known.join(", ")}`;
-  return { message: `unknown option "${name}" for ${what}; ${advice}`, isMistake: fix !== undefined, meant };
+  return { message: `unknown option "${name}" for ${what}; ${advice}`, isMistake: fix !== undefined && !COMMON_NAMES.includes(plain), meant };
 }
 
 /** The candidate that differs from a name by one typo, or by two if the name is long. */

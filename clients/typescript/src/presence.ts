@@ -23,13 +23,14 @@ export class Presence {
     this.#client = client;
   }
 
-  /** Adds a worker. Resolves once the servers would notice its death. */
-  async join(worker: object, concurrency: number): Promise<void> {
+  /** Adds a worker. Resolves once the servers would notice its death, or it is stopped. */
+  async join(worker: object, concurrency: number, stopping: AbortSignal): Promise<void> {
     this.#workers.set(worker, concurrency);
     const firstPoll = (this.firstPoll ??= { runStates: newRunStates(0), index: 0 });
     this.#client.keep({ expectJobs: firstPoll });
     void this.#announce();
-    for (const deadline = now() + START_TIMEOUT; runStateAt(firstPoll) === RunState.Open && now() < deadline;) await pause(2);
+    const deadline = now() + START_TIMEOUT;
+    while (runStateAt(firstPoll) === RunState.Open && !stopping.aborted && now() < deadline) await pause(2);
   }
 
   /** Removes a worker. */

@@ -27,7 +27,10 @@ export interface ReceiveOptions {
   timeoutMs?: number | undefined;
   /** Whether the job rejects further messages after a timeout, so that it can end without dropping one: false. */
   close?: boolean | undefined;
-  /** Cancels the receive, for example after it has lost a `Promise.race`. It then rejects, and leaves messages in the mailbox. */
+  /**
+   * Cancels a receive that has lost a `Promise.race` against a step. It then rejects, and leaves messages in the mailbox.
+   * For a deadline, use `timeoutMs`: a timer may abort the receive while the server hands it a message.
+   */
   signal?: AbortSignal | undefined;
 }
 

@@ -8,7 +8,7 @@ import { Client } from "./client.js";
 import { ApiError, QuorateError, Suspended } from "./errors.js";
 import { described, failureOf } from "./failures.js";
 import { errorOfLost, logFailure } from "./final-failures.js";
-import { redirectMethods } from "./foreign-members.js";
+import { redirectProperties } from "./foreign-members.js";
 import { RunState } from "./heartbeat-messages.js";
 import { isGenerator } from "./json.js";
 import { fieldsOf, warnerOf, warnOnce, type ErrorHandler, type WarningHandler } from "./logs.js";
@@ -214,7 +214,7 @@ export class Worker {
     warnerOf(onInfo ?? platform.info)(startupLine(this.client, queues, [types ?? tasks.map(([type]) => type)].flat(), this.#concurrency));
     queueWarnings(this.client, queues, tasks.map(([, { queue }]) => queue), this.#ended.signal)
       .then((warnings) => { for (const warning of warnings) this.#warn(warning); }, () => undefined);
-    await this.client.addWorker(this, this.#concurrency);
+    await this.client.addWorker(this, this.#concurrency, this.#stopping.signal);
   }
 
   /** Touches the file while the event loop runs, unless all slots are taken by functions that ignore the loss of their jobs. */
@@ -496,7 +496,7 @@ export class Worker {
   }
 }
 
-redirectMethods(Worker.prototype, "worker", {
+redirectProperties(Worker.prototype, "worker", {
   on: "the option `onError` for final failures, or `app.around(async (job, next) => …)` for every attempt",
   close: "`worker.stop()`, and await the promise of `worker.run()`",
 });

@@ -68,6 +68,20 @@ test("an idle worker keeps a long poll open, and announces its start and its sto
   ]);
 });
 
+test("the server lists a worker's concurrency and its clean stop", async (context) => {
+  const stop = start(context, new Worker("listed", () => 1, { client: new Client({ nodeId: "listed" }), concurrency: 3 }));
+  const listed = () => client.call("GET", "/workers/listed").catch(() => ({}));
+  await until("it is announced", async () => (await listed()).concurrency === 3);
+  await (await client.add(1, { queue: "listed" })).result();
+  await stop();
+  await until("it has stopped", async () => (await listed()).stopped);
+});
+
+test("a worker that is stopped as it starts doesn't wait for its heartbeat thread", { timeout: 9000 }, async (context) => {
+  const worker = new Worker("a", () => 1);
+  await Promise.all([start(context, worker)(), worker.client.close()]);
+});
+
 test("a worker that dies in its first job's first line loses the job long before the lease ends", async (context) => {
   for (const [death, isLogged] of [[`process.kill(process.pid, "SIGKILL")`, false], ["process.exit(1)", true]]) {
     const job = await client.add(1, { queue: "dies", leaseMs: 600_000, maxAttempts: 1 });
@@ -116,13 +130,13 @@ test("the liveness file is touched in an outage, but not while the worker is stu
   assert.ok(!existsSync(stuck));
 });
 
-test("a server's errors and hints name options as the caller wrote them", async (context) => {
+test("a server's errors and hints name options as the caller wrote them", async () => {
   await assert.rejects(client.add(1, { id: 5 }), { message: /^`id` must be/, details: { field: "work_id" } });
   await assert.rejects(client.setQueue("a", { maxLeased: "x" }), /`maxLeased`/);
   const warnings = [];
-  const own = await mocked(context, () => ({ items: [{ hint: "raise `expires_in_ms`" }] }), { onWarning: (line) => warnings.push(line) });
-  for (const n of [1, 2]) await own.add(n);
-  assert.deepEqual(warnings, ["raise `expiresInMs`"]);
+  const own = new Client({ onWarning: (line) => warnings.push(line) });
+  for (const n of [1, 2]) await own.add(n, { delayMs: 3000, expiresInMs: 2000 });
+  assert.deepEqual(warnings.map((line) => /expires before it is due.*`expiresInMs`/.test(line)), [true]);
 });
 
 test("adds behind unanswered requests don't wait for several timeouts", async (context) => {
