@@ -5,6 +5,7 @@ import os
 import pickle
 import socket
 import sys
+import threading
 import time
 from contextlib import suppress
 from datetime import timedelta
@@ -15,7 +16,7 @@ import pytest
 from asgiref.sync import sync_to_async
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
-from django.db import transaction
+from django.db import connection, transaction
 from django.http import QueryDict
 from django.test import override_settings
 from django.utils import timezone
@@ -24,6 +25,7 @@ from test_examples import running
 
 import quorate
 from pytest_quorate import free_ports
+from quorate._options import warn_ignored
 from quorate.django import QuorateBackend, get_app
 from quorate.django._checks import check_settings
 
@@ -305,7 +307,36 @@ def test_an_exit_during_a_commit_logs_each_job(monkeypatch, caplog):
     assert [caplog.text.count(it) for it in ids] == [1, 1, 1]
 
 
-loops = []
+def test_an_enqueue_in_a_transaction_logs_no_warning(caplog):
+    warn_ignored.cache_clear()
+    with app.inline(run=False), transaction.atomic():
+        large.enqueue(), native.add_on_commit(1)
+    assert [it.getMessage() for it in caplog.records if it.name == "quorate"] == []
+
+
+@app.task(max_attempts=1)
+async def divide():
+    return 1 / 0
+
+
+def test_an_inline_async_task_raises_its_own_error():
+    with app.inline(), pytest.raises(ZeroDivisionError):
+        asyncio.run(divide.add_async())
+
+
+loops, barrier = [], threading.Barrier(2)
+
+
+@task
+async def meet():
+    await sync_to_async(lambda: connection.cursor().execute("SELECT 1"))()
+    return quorate.current_job().step("meet", barrier.wait, 10)
+
+
+def test_async_tasks_may_block_without_async_hooks():
+    results = [meet.enqueue(), meet.enqueue()]
+    with running(app.worker(concurrency=2)):
+        assert {finished(it).return_value for it in results} == {0, 1}
 
 
 @task
@@ -318,7 +349,12 @@ async def hang():
         raise
 
 
-def test_an_async_task_shares_the_loop_of_hooks_and_is_cancelled():
+def test_an_async_task_shares_the_loop_of_hooks_and_is_cancelled(monkeypatch):
+    with with_options(run_max=1, max_attempts=1), running(app.worker()):
+        hang.enqueue()
+        until(lambda: loops and loops.pop())
+    monkeypatch.setattr(app, "_on_start", type(app._on_start)())
+
     @app.on_start
     async def connect():
         loops.append(asyncio.get_running_loop())

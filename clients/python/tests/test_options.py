@@ -59,10 +59,10 @@ def test_a_mistake_names_its_fix(mistake, advice):
 def test_other_ignored_options_warn_once(caplog):
     with app.inline() as added:
         for _ in range(2):
-            send.options(flavour=1, cron="@daily").add(1)
+            send.options(description="a", ignore_result=True, cron="@daily").add(1)
             app.worker(types=["a"])
     assert len(added) == 2
-    assert [it.args[0] for it in caplog.records] == ["flavour", "cron", "types"]
+    assert [it.args[0] for it in caplog.records] == ["description", "ignore_result", "cron", "types"]
 
 
 def test_retry_for_sets_attempts_and_backoff():
@@ -79,9 +79,12 @@ def test_an_app_has_a_timeout():
 
 
 def test_the_hint_about_expiry_is_logged_once(client, caplog):
+    client.add(queue="new"), client.add(delay=60, expires_in=90)
     for name in "ab":
-        client._client._added({"work_id": name, "hint": "Raise `expires_in_ms`."}, {})
-    assert caplog.messages == ["enqueued job a: Raise `expires_in`."]
+        client.add(id=name, delay=60, expires_in=30)
+    [message] = caplog.messages
+    assert message.startswith("enqueued job a: The job expires before it is due")
+    assert "_ms" not in message
 
 
 @pytest.mark.parametrize(

@@ -7,6 +7,7 @@ import signal
 import subprocess
 import sys
 import threading
+from unittest.mock import DEFAULT, Mock
 
 import pytest
 from servers import until
@@ -153,3 +154,71 @@ def test_a_third_signal_doesnt_interrupt_the_release_of_jobs(monkeypatch):
     with pytest.raises(SystemExit):
         handler._handle(signal.SIGTERM, None)
     assert released == [None]
+
+
+def test_the_servers_see_a_stop_when_the_last_worker_of_a_client_stops(server, client):
+    def listed():
+        return next((it for it in client.call("GET", "/workers")["workers"] if it["node_id"] == "announced"), {})
+
+    shared = quorate.AsyncClient(server.address, node_id="announced")
+    first, second = (quorate.Worker(print, "idle", concurrency=3, client=shared) for _ in range(2))
+    with running(first):
+        with running(second):
+            until(lambda: sum(it._announcer._has_announced for it in first._runs | second._runs) == 2)
+        assert (listed()["concurrency"], listed().get("stopped")) == (3, None)
+    assert listed()["stopped"]
+
+
+def test_a_stop_during_the_claim_of_a_burst_requeues_its_job(app, monkeypatch):
+    job, worker = app.task(queue="cut", type="cut", lease=600)(lambda: None).add(), app.worker(burst=True)
+    call = app.async_client.call
+
+    async def lose_response(method, path, *body, **options):
+        response = await call(method, path, *body, **options)
+        if path == "/work/claim_batch":
+            monkeypatch.undo()
+            worker.stop()
+            await asyncio.sleep(20)
+        return response
+
+    monkeypatch.setattr(app.async_client, "call", lose_response)
+    worker.run()
+    assert app.client.get(job.id).state == "pending"
+
+
+def test_an_error_of_the_worker_names_no_job(app, caplog):
+    app.task(queue="idle", type="idle")(lambda: None)
+    app.on_stop(lambda: 1 / 0)
+    app.worker(burst=True).run()
+    assert [it.getMessage().startswith("job") for it in caplog.records if it.levelname == "ERROR"] == [False]
+
+
+@pytest.mark.parametrize(
+    ("flags", "levels"),
+    [("--log-level WARNING", {"WARNING"}), ("--log-level debug --processes 1", {"DEBUG", "INFO", "WARNING"})],
+)
+def test_the_log_level_applies_to_the_worker_and_its_tasks(server, client, tmp_path, flags, levels):
+    (tmp_path / "tasks.py").write_text(f"""
+import logging, quorate
+app = quorate.App({server.address!r})
+
+@app.task(queue="levels")
+def talk():
+    for level in (10, 20, 30):
+        logging.getLogger("shop").log(level, "hello")
+""")
+    client.add({}, queue="levels", type="talk")
+    command = [sys.executable, "-m", "quorate", "worker", "tasks:app", "--burst", *flags.split()]
+    log = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60, check=True).stderr
+    assert set(re.findall(r"(\w+) \[\w+\] hello", log)) == levels
+    assert ("started" in log) == ("INFO" in levels)
+
+
+def test_only_a_retryable_error_of_a_schedule_is_retried_at_startup(app, monkeypatch):
+    app.task(queue="yearly", type="yearly", every=10**7)(lambda: None)
+    errors = [quorate.ApiError(503, {"error": "no leader", "retryable": True}), quorate.ApiError(400, {"error": "invalid"})]
+    monkeypatch.setattr(app.client, "set_schedule", Mock(wraps=app.client.set_schedule, side_effect=[*errors, DEFAULT]))
+    with pytest.raises(quorate.ApiError, match="invalid"):
+        app.run(burst=True)
+    app.run(burst=True)
+    assert app.client.schedule("yearly")

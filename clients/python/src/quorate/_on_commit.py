@@ -11,6 +11,7 @@ from types import FrameType
 from typing import Any
 
 from ._clock import monotonic
+from ._handles import _without_payload
 from ._io import run
 from ._logs import enable_logger, log
 from ._timeouts import with_timeout
@@ -26,7 +27,7 @@ def add_on_commit(app: Any, job: dict[str, Any], database: str | None, then: Cal
     """Add a job and call `then`: after the commit if this database is in a transaction, or else at once."""
     if database and _in_transaction(database):
         # The caller may change the arguments before the commit.
-        job["payload"] = validated(as_sent(None, job | {"payload": None}) | {"payload": job["payload"]})["payload"]
+        job["payload"] = validated(as_sent(None, _without_payload(job)) | {"payload": job["payload"]})["payload"]
         import_module("django.db.transaction").on_commit(_PendingAdd(app, job, then), database)
         return
     # The caller may be a callback itself, as in `on_commit(partial(task.enqueue, …))`.

@@ -24,7 +24,7 @@ _REPLACED = {
     "type": "name task_name actor_name work_type shadow",
     "queue": "queue_name routing_key exchange",
     "priority": "at_front lifo prio",
-    "tags": "headers meta metadata description",
+    "tags": "headers",
     "unique": "deduplication debounce once unique_on",
     "depends_on": "parent children",
     "lease": "lock_duration visibility_timeout",
@@ -90,7 +90,7 @@ def advice_for(name: str, known: Collection[str]) -> str | None:
 
 
 def check_options(names: Iterable[str], known: Collection[str], what: str, *, lenient: bool = False) -> None:
-    """Raise `TypeError` for an unknown name. With `lenient`, a name that resembles no option only causes a warning."""
+    """Raise `TypeError` for an unknown name. With `lenient`, a name that no option replaces only causes a warning."""
     for name in names:
         if name not in known:
             _reject(str(name), tuple(known), what, lenient)
@@ -98,10 +98,10 @@ def check_options(names: Iterable[str], known: Collection[str], what: str, *, le
 
 @functools.lru_cache(1000)
 def _reject(name: str, known: tuple[str, ...], what: str, lenient: bool) -> None:
-    advice = advice_for(name, known)
-    if advice or not lenient:
-        raise TypeError(f"unknown option {name!r} for {what}; {advice or 'the options are ' + ', '.join(known)}")
-    warn_ignored(name, f"it is unknown for {what}. The options are {', '.join(known)}")
+    advice = advice_for(name, known) or f"the options are {', '.join(known)}"
+    if advice.startswith("use `") or not lenient:
+        raise TypeError(f"unknown option {name!r} for {what}; {advice}")
+    warn_ignored(name, f"it is unknown for {what}; {advice}")
 
 
 @functools.lru_cache(1000)

@@ -480,9 +480,8 @@ class AsyncClient:
         try:
             response = await self.call("POST", "/work/claim_batch", body | {"wait_ms": round(waits * 1000)}, waits=waits)
         except (asyncio.CancelledError, KeyboardInterrupt, SystemExit):
-            if waits:
-                # The server may have granted something just now, and nobody would end it.
-                await self._io.finish(self._release_claim(body))
+            # The server may have granted something just now, and nobody would end it.
+            await self._io.finish(self._release_claim(body))
             raise
         return list(response["items"])
 

@@ -176,7 +176,7 @@ class Worker:
         """Report an error of the worker itself."""
         enable_logger()
         # A refused token is no bug, so a traceback would only hide the advice.
-        log.error("job %s: %s", message, error, exc_info=None if isinstance(error, NotPermitted) else error)
+        log.error("%s: %s", message, error, exc_info=None if isinstance(error, NotPermitted) else error)
 
     def _startup_line(self) -> str:
         def listed(names: Sequence[str]) -> str:
@@ -392,7 +392,8 @@ class _WorkerRun:
                 log_startup(self._worker._startup_line())
                 with self._leases.claims() as self._pending_claim:
                     await self._work()
-                await self._announcer.stop()
+                if not self._leases._workers:  # The workers of one client share a name.
+                    await self._announcer.stop()
             finally:
                 await self._clean_up()
         except Exception as error:

@@ -24,6 +24,7 @@ from ..aio import AsyncClient
 from ..app import App
 from ..client import Claimed
 from ..errors import Refuse
+from ..worker import is_coroutine_function
 from ._attempt import manage_connections, run_attempt
 from ._convert import announce, is_django_job, result_of, task_of, type_of
 from ._settings import BackendSettings
@@ -41,7 +42,7 @@ def get_app(alias: str = "default") -> App:
 class _DjangoApp(App):
     def __init__(self, alias: str) -> None:
         super().__init__()
-        self._alias = alias
+        self._alias, self._has_async_hooks = alias, False
         self._make = self._make_client
         self.around(manage_connections)
         setting_changed.connect(self._on_setting_changed)
@@ -64,6 +65,7 @@ class _DjangoApp(App):
 
     def _subscription(self) -> tuple[list[str], list[str]]:
         autodiscover_modules("tasks")
+        self._has_async_hooks = any(map(is_coroutine_function, [*self._on_start.all, *self._on_stop.all]))
         for handler in logging.getLogger("django").handlers:
             if handler.name == "console" and any(isinstance(it, RequireDebugTrue) for it in handler.filters):
                 handler.addFilter(_is_not_printed_by_worker)
@@ -90,26 +92,20 @@ class _DjangoApp(App):
         if job.type != type_of(task.module_path):
             raise Refuse(f"the job has the type {job.type}, but the task in its payload requires {type_of(task.module_path)}")
         with surround(self._hooks(job._claimed), job):
-            return run_attempt(task, job._claimed, is_workflow=bool(self._settings.options_for(task).get("workflow")))
+            is_workflow = bool(self._settings.options_for(task).get("workflow"))
+            return run_attempt(task, job._claimed, is_workflow=is_workflow, shares_loop=self._has_async_hooks)
 
     def _report_failure(self, *args: Any, **kwargs: Any) -> None:
-        try:
-            super()._report_failure(*args, **kwargs)
-        finally:
-            _close_connections()
+        super()._report_failure(*args, **kwargs)
+        # The hooks' thread rarely needs its connections. Within `inline()`, they are the test's.
+        if not (self._clients and isinstance(self._clients[0], InlineClient)):
+            connections.close_all()
 
     def _on_crash(self, job: Claimed) -> None:
         """Send `task_finished` from the supervisor, for a job whose process died during its last attempt."""
         if is_django_job(job.payload) and (task := task_of(job.job, self._alias)):
             result = result_of(task, job.job)
             announce("task_finished", result, status=type(result.status).FAILED, finished_at=timezone.now())
-
-
-def _close_connections() -> None:
-    """Close the connections of a thread that rarely needs them, except within a test's transaction."""
-    for connection in connections.all():
-        if not connection.in_atomic_block:
-            connection.close()
 
 
 def _is_not_printed_by_worker(_: logging.LogRecord) -> bool:

@@ -44,8 +44,8 @@ def manage_connections(_: Any) -> Iterator[None]:
         close_old_connections()
 
 
-def run_attempt(task: Any, job: AsyncClaimed, *, is_workflow: bool) -> Any:
-    """Run a task in the job's thread, and return its result."""
+def run_attempt(task: Any, job: AsyncClaimed, *, is_workflow: bool, shares_loop: bool) -> Any:
+    """Run a task in the job's thread, and return its result. With `shares_loop`, coroutines run on the worker's loop."""
 
     def announce_failure(error: BaseException) -> None:
         if not result.is_finished:
@@ -61,7 +61,7 @@ def run_attempt(task: Any, job: AsyncClaimed, *, is_workflow: bool) -> Any:
     # A timeout, a call of `fail` or the server may end the job, too.
     job._on_final_failure += (surround([manage_connections], job)(announce_failure),)
     try:
-        call = partial(_call, task, result, job)
+        call = partial(_call, task, result, job, job._loop if shares_loop else None)
         value = job._begin_workflow().run(call) if is_workflow else call()
     except BaseException as error:
         job._error_text = error_text(error, job._masked)
@@ -88,11 +88,11 @@ def _with_history(job: AsyncClaimed, attempt: dict[str, Any], *, may_ask: bool) 
     return replace(job.job, raw={**job._raw, "attempts": [*earlier, attempt]})
 
 
-def _call(task: Any, result: Any, job: AsyncClaimed) -> Any:
+def _call(task: Any, result: Any, job: AsyncClaimed, loop: asyncio.AbstractEventLoop | None) -> Any:
     """Call a task. A return value that can't be stored whole fails it without a retry, which would repeat the work."""
     context = [import_module(str(package_of(task))).TaskContext(task_result=result)] if task.takes_context else []
     if iscoroutinefunction(task.func):
-        value = _on_worker_loop(job, partial(task.acall, *context, *result.args, **result.kwargs))
+        value = _run_async(job, loop, partial(task.acall, *context, *result.args, **result.kwargs))
     else:
         value = task.call(*context, *result.args, **result.kwargs)
     try:
@@ -103,14 +103,17 @@ def _call(task: Any, result: Any, job: AsyncClaimed) -> Any:
     return value
 
 
-def _on_worker_loop(job: AsyncClaimed, function: Callable[[], Awaitable[Any]]) -> Any:
-    """Run a coroutine on the worker's loop, and cancel it if the job is lost. Its queries run in this thread."""
+def _run_async(job: AsyncClaimed, loop: asyncio.AbstractEventLoop | None, function: Callable[[], Awaitable[Any]]) -> Any:
+    """Run a coroutine on this loop or a new one, and cancel it if the job is lost. Its queries run in this thread."""
     if isinstance(job, InlineJob):
         return async_to_sync(_within_limit)(lambda _: function(), job)
 
+    def cancel(task: Any) -> None:
+        with suppress(RuntimeError):  # The loop has just ended.
+            task.get_loop().call_soon_threadsafe(task.cancel)
+
     async def cancellable() -> Any:
-        this: Any = asyncio.current_task()
-        job._on_lose = partial(asyncio.get_running_loop().call_soon_threadsafe, this.cancel)
+        job._on_lose = partial(cancel, asyncio.current_task())
         try:
             if job.lost is not None:
                 raise asyncio.CancelledError
@@ -120,7 +123,7 @@ def _on_worker_loop(job: AsyncClaimed, function: Callable[[], Awaitable[Any]]) -
 
     # This is how `sync_to_async` tells `async_to_sync` which loop to use.
     thread = SyncToAsync.threadlocal
-    thread.main_event_loop, thread.main_event_loop_pid, thread.task_context = job._loop, os.getpid(), None
+    thread.main_event_loop, thread.main_event_loop_pid, thread.task_context = loop, os.getpid(), None
     try:
         return async_to_sync(cancellable)()
     finally:
