@@ -307,6 +307,11 @@ def test_an_exit_during_a_commit_logs_each_job(monkeypatch, caplog):
     assert [caplog.text.count(it) for it in ids] == [1, 1, 1]
 
 
+def test_celerys_methods_point_to_djangos():
+    with pytest.raises(AttributeError, match=r"task\.enqueue"):
+        large.delay()
+
+
 def test_an_enqueue_in_a_transaction_logs_no_warning(caplog):
     warn_ignored.cache_clear()
     with app.inline(run=False), transaction.atomic():
@@ -333,7 +338,7 @@ async def meet():
     return quorate.current_job().step("meet", barrier.wait, 10)
 
 
-def test_async_tasks_may_block_without_async_hooks():
+def test_async_tasks_may_block_without_hooks():
     results = [meet.enqueue(), meet.enqueue()]
     with running(app.worker(concurrency=2)):
         assert {finished(it).return_value for it in results} == {0, 1}

@@ -7,7 +7,7 @@ import { currentJob, type Claimed } from "./claimed.js";
 import { checkSettings, Client, CLIENT_OPTIONS, inlining, type ClientOptions } from "./client.js";
 import { requeueUnread, readWhole, referencesIn, refuseReferences } from "./dependencies.js";
 import { ApiError, Refuse } from "./errors.js";
-import { checkAddArguments, redirectMethods } from "./foreign-members.js";
+import { asRunPromise, checkAddArguments, checkFirstParameter, redirectMethods } from "./foreign-members.js";
 import { InlineClient, type InlineOptions } from "./inline.js";
 import { JOB_FIELDS, type Job, type JobOptions } from "./jobs.js";
 import { changeOf, isGenerator } from "./json.js";
@@ -234,7 +234,11 @@ export class App {
   }
 
   /** Works on the jobs of all tasks until it is stopped, as `Worker.run` does, and sets the schedules of those that have one. */
-  async run(options?: RunOptions): Promise<void> {
+  run(options?: RunOptions): Promise<void> {
+    return asRunPromise(this.#run(options));
+  }
+
+  async #run(options?: RunOptions): Promise<void> {
     const worker = this.worker(options);
     let isRunning = true;
     // The worker comes first, so that it handles signals from the start.
@@ -290,6 +294,7 @@ export class App {
       return requeueUnread(job, error, client);
     }
     const input = job.payload === null && tags[NO_INPUT] === "undefined" ? undefined : job.payload;
+    checkFirstParameter(type, task.work, input, client.warn);
     let result: { is: unknown } | undefined;
     const work = async (): Promise<void> => {
       const { work } = task;

@@ -28,3 +28,21 @@ export function checkAddArguments(options: unknown, extra: unknown, usage: strin
   if (typeof extra === "object" && extra !== null) throw new TypeError(`add takes two arguments, and no job name; use ${usage}`);
   if (options && typeof options !== "object") warnOnce(`the second argument of add must be an object of options; use ${usage}`, warn);
 }
+
+const checkedTasks = new WeakSet<object>();
+
+/** Warns at a task's first job if its function takes the input for BullMQ's job. */
+export function checkFirstParameter(type: string, work: (...given: never[]) => unknown, input: unknown, warn: WarningHandler): void {
+  if (checkedTasks.has(work)) return;
+  checkedTasks.add(work);
+  const member = /^[\w\s]*\(?\s*\bjob\b[^]*?\bjob\.(data|updateProgress|attemptsMade)\b/.exec(String(work))?.[1];
+  if (member === undefined || member in Object(input)) return;
+  warnOnce(`the task ${type} reads job.${member}, but its first parameter is the job's data; write \`(data, job) => …\``, warn);
+}
+
+/** Marks the promise of `app.run()`, which BullMQ's users take for a worker. */
+export function asRunPromise(running: Promise<void>): Promise<void> {
+  const stop = "`const worker = app.worker()`, `worker.run()` and `worker.stop()`";
+  redirectProperties(running, "app.run()", { on: "`app.run({ onError })` for failures, or `app.around(hook)` for every job", close: stop, stop });
+  return running;
+}

@@ -18,7 +18,7 @@ const ITEMS_MAX = 1000;
 /** Once a job has been held for this, ms, a long poll starts, and waits … */
 const LONG_POLL_AFTER = 100;
 /** … for a third of the shortest lease, and at most this, ms. */
-const LONG_POLL_MAX = 30_000;
+const LONG_POLL_MAX = 20_000;
 /** A job that arrives this soon after the start of a long poll, ms, may have been granted and lost before it. */
 const RENEWAL_WINDOW = 300;
 /**

@@ -64,7 +64,7 @@ test("an idle worker keeps a long poll open, and announces its start and its sto
   await own.count();
   await stop();
   assert.deepEqual(Object.values(calls), [
-    [{ node_id: "w", concurrency: 8 }, { node_id: "w", stopped: true }], [{ node_id: "w", items: [], wait_ms: 30_000 }],
+    [{ node_id: "w", concurrency: 8 }, { node_id: "w", stopped: true }], [{ node_id: "w", items: [], wait_ms: 20_000 }],
   ]);
 });
 

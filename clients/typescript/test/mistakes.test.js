@@ -15,6 +15,7 @@ import { startProgram } from "./program.js";
 const work = () => 1;
 const app = new App();
 const send = app.task("send", work, { maxAttempts: 2 });
+const data = app.task("data", (job) => job.data);
 const inJob = (use) => {
   const own = new App();
   return own.inline(() => own.task("own", (_, job) => use(job)).add());
@@ -76,6 +77,8 @@ test("whatever else release 0.5 accepted works, and warns once", (context) => ap
     [() => send.add(1, { type: "other" }), /ignores the options type/],
     [() => send.add(1, 5000), /second argument/],
     [() => send(1, { delayMs: 1 }), /runs it now/],
+    [() => data.add({ to: "a" }), /\(data, job\)/],
+    [() => { const running = app.run({ concurency: 1 }); running.on?.(); return assert.rejects(running); }, /onError/],
     [() => new Retry(5000), /a reason and a delay/],
     [() => app.client.addAll([{ name: "a", data: 1, opts: {} }], { type: "send" }), /addBatch/],
     [() => inJob((job) => { job.data ??= 1; assert.equal(job.data, 1); }), /job\.payload/],

@@ -100,7 +100,10 @@ class AsyncAddedTask(AsyncAdded, Generic[R]):
         "delay enqueue send defer": "`task.add(…)`, or `task.options(delay=60).add(…)` to run it 60 seconds later",
         "apply_async send_with_options using set": "`task.options(delay=60).add(*args, **kwargs)`; the delay is in seconds",
         "delay_on_commit apply_async_on_commit": "`task.add_on_commit(…)`",
-        "s si signature subtask": "jobs as arguments to chain tasks: `second.add(first.add(…))`",
+        "s si signature subtask": (
+            "`second.add(first.add(…))` for a chain, `[task.add(it) for it in items]` for a group, "
+            "or `functools.partial(task.add, …)` for a prepared call"
+        ),
         "map starmap chunks": "`[task.add(it) for it in items]`",
         "apply run": "`task(…)`, or `task.add(…)` within `with app.inline():`",
         "retry": '`raise quorate.Retry("reason", after=60)`',

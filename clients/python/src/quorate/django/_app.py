@@ -24,7 +24,6 @@ from ..aio import AsyncClient
 from ..app import App
 from ..client import Claimed
 from ..errors import Refuse
-from ..worker import is_coroutine_function
 from ._attempt import manage_connections, run_attempt
 from ._convert import announce, is_django_job, result_of, task_of, type_of
 from ._settings import BackendSettings
@@ -42,7 +41,7 @@ def get_app(alias: str = "default") -> App:
 class _DjangoApp(App):
     def __init__(self, alias: str) -> None:
         super().__init__()
-        self._alias, self._has_async_hooks = alias, False
+        self._alias, self._has_worker_hooks = alias, False
         self._make = self._make_client
         self.around(manage_connections)
         setting_changed.connect(self._on_setting_changed)
@@ -65,7 +64,7 @@ class _DjangoApp(App):
 
     def _subscription(self) -> tuple[list[str], list[str]]:
         autodiscover_modules("tasks")
-        self._has_async_hooks = any(map(is_coroutine_function, [*self._on_start.all, *self._on_stop.all]))
+        self._has_worker_hooks = bool(self._on_start.all or self._on_stop.all)
         for handler in logging.getLogger("django").handlers:
             if handler.name == "console" and any(isinstance(it, RequireDebugTrue) for it in handler.filters):
                 handler.addFilter(_is_not_printed_by_worker)
@@ -93,7 +92,7 @@ class _DjangoApp(App):
             raise Refuse(f"the job has the type {job.type}, but the task in its payload requires {type_of(task.module_path)}")
         with surround(self._hooks(job._claimed), job):
             is_workflow = bool(self._settings.options_for(task).get("workflow"))
-            return run_attempt(task, job._claimed, is_workflow=is_workflow, shares_loop=self._has_async_hooks)
+            return run_attempt(task, job._claimed, is_workflow=is_workflow, shares_loop=self._has_worker_hooks)
 
     def _report_failure(self, *args: Any, **kwargs: Any) -> None:
         super()._report_failure(*args, **kwargs)

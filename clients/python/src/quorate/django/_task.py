@@ -7,9 +7,19 @@ from functools import cache
 from importlib import import_module
 from typing import Any
 
+from .._options import points_to
 from ._settings import task_options
 
 _NAMES = {"django.tasks": "Task", "django_tasks": "BackportTask"}
+_CELERY_MEMBERS = {
+    "delay delay_on_commit add add_on_commit send": "`task.enqueue(…)`",
+    "apply_async apply_async_on_commit options": "`task.using(run_after=…, queue_name=…, priority=…).enqueue(*args, **kwargs)`",
+    "s si signature subtask": "`functools.partial(task.enqueue, …)`; for a chain, enqueue the next task inside this task",
+    "apply run": "`task.call(…)`",
+    "AsyncResult": "`task.get_result(id)`",
+    "retry": '`raise quorate.Retry("reason", after=60)`',
+    "request update_state": "`quorate.current_job()`",
+}
 
 
 @cache
@@ -18,6 +28,7 @@ def task_class(package: str) -> type:
     base: Any = import_module(f"{package}.base").Task
     inherited = {it.name for it in fields(base)}
 
+    @points_to(_CELERY_MEMBERS)
     @dataclass(frozen=True, init=False, kw_only=True)
     class Task(base):
         #: A field, so that `using` and pickling keep it.
