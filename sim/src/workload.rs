@@ -501,9 +501,10 @@ fn answered(rev: u64, response: CommandReply) -> CallOutcome {
         | CommandReply::Signalled(first)
         | CommandReply::WorkerDown(first) => once(first),
         CommandReply::RoomMade(steps) => ok(json!({"steps": steps})),
-        CommandReply::SharePaused | CommandReply::LeaseSet | CommandReply::ShortageSet => {
-            ok(json!({}))
-        }
+        CommandReply::SharePaused
+        | CommandReply::LeaseSet
+        | CommandReply::ShortageSet
+        | CommandReply::Announced => ok(json!({})),
     }
 }
 

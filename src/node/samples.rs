@@ -136,6 +136,7 @@ fn name(command: &Command) -> &'static str {
         Command::Send(_) => "send",
         Command::Restart(_) => "restart",
         Command::MarkAttempt(..) => "mark_attempt",
+        Command::Announce(_) => "announce",
         Command::Operate(operation) => match operation.action {
             Action::RetryJob(_) => "retry_job",
             Action::RetryJobs(_) => "retry_jobs",
@@ -489,7 +490,7 @@ fn commands_since_7() -> [Command; 10] {
     ]
 }
 
-fn commands_since_8() -> [Command; 7] {
+fn commands_since_8() -> [Command; 8] {
     let (name, holding) = (|| "n".parse().unwrap(), || holding("j", 4));
     let wait = queue::Wait {
         holding: holding(),
@@ -525,6 +526,11 @@ fn commands_since_8() -> [Command; 7] {
         })),
         Command::Restart(Box::new(queue::Restart { holding: holding(), value: "1".into() })),
         Command::MarkAttempt(holding(), queue::AttemptMark::Forget(vec![name()])),
+        Command::Announce(queue::Announcement {
+            worker: worker("w"),
+            concurrency: 8.try_into().ok(),
+            is_stopped: true,
+        }),
     ]
 }
 

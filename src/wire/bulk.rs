@@ -269,8 +269,23 @@ pub struct BulkAmong {
 }
 
 impl BulkAmong {
-    /// Reads a body.
+    /// Reads a body without `where.retrying`.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
+        Self::read(body, |_| Ok(()))
+    }
+
+    /// Reads any body. Also returns its `where.retrying`.
+    pub fn parse_with_retrying(body: &[u8]) -> Result<(Self, Option<bool>), ApiError> {
+        let mut retrying = None;
+        let among =
+            Self::read(body, |it| it.boolean_parameter("retrying").map(|it| retrying = it))?;
+        Ok((among, retrying))
+    }
+
+    fn read(
+        body: &[u8],
+        more: impl FnOnce(&mut Fields<'_>) -> Result<(), ApiError>,
+    ) -> Result<Self, ApiError> {
         let mut work_ids = None;
         let request = BulkRequest::read(body, |conditions| {
             if conditions.has("work_ids") {
@@ -280,7 +295,7 @@ impl BulkAmong {
                 }
                 work_ids = Some(ids);
             }
-            Ok(())
+            more(conditions)
         })?;
         Ok(Self { request, work_ids })
     }
@@ -310,7 +325,7 @@ impl Serialize for BulkAmong {
 const NOT_EMPTY: &str = "must not be empty; leave it out to mean any";
 
 impl BulkRequest {
-    /// Reads a body without `where.work_ids`. [`BulkAmong::parse`] reads any body.
+    /// Reads a body without `where.work_ids`. [`BulkAmong`] reads any body.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
         Self::read(body, |_| Ok(()))
     }
@@ -444,6 +459,9 @@ pub struct ErrorGroup {
     /// How many of these jobs each queue has: the 20 queues with the most. Older versions don't have this field.
     #[serde(default)]
     pub queues: BTreeMap<QueueName, u64>,
+    /// The same for the jobs' types, which are the names of their tasks.
+    #[serde(default)]
+    pub work_types: BTreeMap<queue::WorkType, u64>,
     /// When the first of these jobs ended, in ms since the Unix epoch.
     pub first_at_ms: u64,
     /// When the last of these jobs ended, in ms since the Unix epoch.

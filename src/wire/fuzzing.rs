@@ -20,6 +20,7 @@ pub fn bodies(bytes: &[u8]) {
         sent_again(bytes, |body| VoterRequest::parse(body, takes));
     }
     sent_again(bytes, AddRequest::parse);
+    sent_again(bytes, AnnounceRequest::parse);
     sent_again(bytes, AndClaim::<CompleteRequest>::parse);
     sent_again(bytes, AndClaim::<WorkflowFailRequest>::parse);
     sent_again(bytes, BulkAmong::parse);

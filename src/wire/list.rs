@@ -84,7 +84,7 @@ pub enum ListOrder {
     Newest,
 }
 
-/// The form of a list: its order, and how much it shows of each job.
+/// The form of a list: its order, how much it shows of each job, and the conditions that [`ListQuery`] lacks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, JsonSchema)]
 #[non_exhaustive]
 pub struct ListForm {
@@ -93,6 +93,11 @@ pub struct ListForm {
     /// Whether to leave out each job's payload, result and output, all attempts except the last, and a progress of more
     /// than 1 KiB. Default: `false`.
     pub brief: bool,
+    /// Like `brief`, and each job has a `payload_preview`. Default: `false`.
+    pub preview: bool,
+    /// Only jobs that await a retry (`true`), or only the others (`false`). Those are scheduled or pending after a failed or
+    /// lost attempt, or with a workflow step to retry.
+    pub retrying: Option<bool>,
 }
 
 impl ListForm {
@@ -106,6 +111,12 @@ impl ListForm {
     #[must_use]
     pub const fn brief(self) -> Self {
         Self { brief: true, ..self }
+    }
+
+    /// Like [`ListForm::brief`], with the start of each payload. Servers of release 0.5 refuse it.
+    #[must_use]
+    pub const fn preview(self) -> Self {
+        Self { brief: true, preview: true, ..self }
     }
 }
 
@@ -127,9 +138,12 @@ impl PageQuery {
         let parameters = query::parameters(query.unwrap_or_default(), KINDS)?;
         let mut fields = Fields::of_parameters(&parameters)?;
         let list = ListQuery::of_fields(&mut fields)?;
+        let preview = query::flag(&mut fields, "preview")?;
         let form = ListForm {
             order: fields.value("order", "`oldest` or `newest`")?.unwrap_or_default(),
-            brief: query::flag(&mut fields, "brief")?,
+            brief: query::flag(&mut fields, "brief")? || preview,
+            preview,
+            retrying: fields.boolean_parameter("retrying")?,
         };
         fields.finish_of::<Self>().map(|()| Self { list, form })
     }
@@ -153,6 +167,9 @@ pub struct CountQuery {
     pub list: ListQuery,
     /// With `state`, the response also has the number of jobs in each state.
     pub by: Option<CountBy>,
+    /// Only jobs that await a retry (`true`), or only the others (`false`). Those are scheduled or pending after a failed or
+    /// lost attempt, or with a workflow step to retry.
+    pub retrying: Option<bool>,
 }
 
 impl CountQuery {
@@ -162,7 +179,8 @@ impl CountQuery {
         let mut fields = Fields::of_parameters(&parameters)?;
         let list = ListQuery::of_fields(&mut fields)?;
         let by = fields.value("by", "`state`")?;
-        fields.finish_of::<Self>().map(|()| Self { list, by })
+        let retrying = fields.boolean_parameter("retrying")?;
+        fields.finish_of::<Self>().map(|()| Self { list, by, retrying })
     }
 }
 

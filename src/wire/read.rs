@@ -154,6 +154,9 @@ pub struct Job {
     /// The data for the worker, exactly as it was added. Absent while it is damaged and no server has a good copy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub payload: Option<Box<RawValue>>,
+    /// In a list with `preview`: the first 256 bytes of the payload's JSON text, and `…` if it is longer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub payload_preview: Option<String>,
     /// The job's priority.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub priority: Option<u8>,
@@ -290,6 +293,12 @@ pub struct Attempt {
     /// The worker's reason for a release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
+    /// Only in `GET /work/get`: the sleep or wait that released the job. Absent if it also ended a later attempt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waited_for: Option<StepName>,
+    /// `true` if `waited_for` is a sleep.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub slept: bool,
     /// The attempt's error.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,

@@ -34,7 +34,7 @@ pub(super) fn with_worker(schema: &mut Schema) {
     }
 }
 
-/// Adds `work_ids` to the schema of the conditions of a bulk action: [`crate::BulkAmong`] reads it.
+/// Adds `work_ids` and `retrying` to the schema of the conditions of a bulk action: [`crate::BulkAmong`] reads them.
 pub(super) fn with_work_ids(schema: &mut Schema) {
     let ids = json_schema!({
         "type": "array",
@@ -43,8 +43,13 @@ pub(super) fn with_work_ids(schema: &mut Schema) {
         "maxItems": super::BATCH_ITEMS_MAX,
         "description": "Only jobs with one of these ids. Unknown ids are skipped.",
     });
+    let retrying = json_schema!({
+        "type": "boolean",
+        "description": "Only jobs that await a retry (`true`), or only the others (`false`).",
+    });
     if let Some(properties) = schema.get_mut("properties").and_then(Value::as_object_mut) {
         properties.insert("work_ids".to_owned(), ids.into());
+        properties.insert("retrying".to_owned(), retrying.into());
     }
 }
 

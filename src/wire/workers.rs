@@ -1,15 +1,62 @@
 //! Workers that the cluster knows.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, num::NonZeroU32};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Capacity, Done};
+use super::{
+    ApiError, Capacity, Done,
+    fields::{Fields, missing},
+};
 use crate::queue::{QueueName, Rev, WorkerId};
+
+/// The highest concurrency that a worker can announce.
+const CONCURRENCY_MAX: u32 = 1_000_000;
+
+/// `POST /work/announce`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct AnnounceRequest {
+    /// The worker's name, as in its claims.
+    pub node_id: WorkerId,
+    /// How many jobs the worker runs at once. Default: unchanged.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = CONCURRENCY_MAX))]
+    pub concurrency: Option<NonZeroU32>,
+    /// Whether the worker has stopped cleanly. Default: `false`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stopped: bool,
+}
+
+impl AnnounceRequest {
+    /// Reads a body.
+    pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
+        let mut fields = Fields::of_body(body)?;
+        fields.alias("node_id", "worker_id")?;
+        let node_id = fields.name("node_id", WorkerId::parse)?;
+        let concurrency = fields.integer("concurrency", 1..=CONCURRENCY_MAX.into())?;
+        let stopped = fields.value("stopped", "true or false")?.unwrap_or(false);
+        fields.finish_of::<Self>()?;
+        Ok(Self {
+            node_id: node_id.ok_or_else(|| missing("node_id", "the worker's name"))?,
+            concurrency: concurrency.and_then(|it| NonZeroU32::new(it.try_into().ok()?)),
+            stopped,
+        })
+    }
+}
+
+/// The response to `announce`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct AnnounceResponse {
+    /// The worker's name.
+    pub node_id: WorkerId,
+    /// The revision of this response.
+    pub rev: Rev,
+}
 
 /// A worker that was active or drained in the last hour.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[expect(clippy::struct_excessive_bools, reason = "the fields of the API")]
 pub struct Worker {
     /// The worker's name.
     pub node_id: WorkerId,
@@ -24,6 +71,12 @@ pub struct Worker {
     pub draining: bool,
     /// How many jobs the worker holds.
     pub held: usize,
+    /// How many jobs the worker runs at once, if it has announced that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub concurrency: Option<NonZeroU32>,
+    /// `true` if the worker has announced a clean stop, and hasn't returned.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stopped: bool,
     /// `true` while the worker waits for a job.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub waiting: bool,
@@ -33,7 +86,7 @@ pub struct Worker {
     /// The capacity in the worker's last claim, if any.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub capacity: Capacity,
-    /// When the worker last got a job, sent a heartbeat or was drained, in ms since the Unix epoch. Accurate to 10 s.
+    /// When the worker last got a job, sent a heartbeat or an announcement, or was drained, in ms since the Unix epoch. Accurate to 10 s.
     pub last_seen_at_ms: u64,
     /// How long ago that was, in ms. 0 while the worker waits for a job, or while gossip reports it alive.
     pub last_seen_ms_ago: u64,

@@ -167,6 +167,8 @@ async fn a_token_for_some_queues_sees_no_job_of_others() {
         ("POST /work/retry", json!({"work_id": "ours"}), 403),
         ("GET /work/list", json!({}), 403),
         ("GET /work/list?queue=mail", json!({}), 403),
+        ("GET /work/list?preview=true", json!({}), 403),
+        ("POST /work/announce", json!({"node_id": "w", "stopped": true}), 200),
         ("GET /work/count", json!({}), 403),
         ("GET /work/count?queue=billing", json!({}), 403),
         ("GET /work/count?queue=mail-eu&state=pending", json!({}), 200),
@@ -180,6 +182,8 @@ async fn a_token_for_some_queues_sees_no_job_of_others() {
     }
     let job = as_operator(&site, "GET /work/get/theirs", json!({})).await.json();
     assert_eq!(job["state"], "claimed", "nothing has changed it");
+    let worker = as_operator(&site, "GET /workers/w", json!({})).await.json();
+    assert_eq!(json!([worker["held"], worker["stopped"]]), json!([1, null]));
     let next = json!({"node_id": "w", "queues": ["billing"]});
     let claim = json!({"node_id": "w", "queues": ["mail"]});
     let work = send(&site, "POST /work/claim", &token, claim).await.json()["work"].clone();

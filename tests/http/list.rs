@@ -154,3 +154,52 @@ async fn a_page_is_filled_over_many_looks() {
     let page = list(&site, "queue=q").await;
     assert_eq!((ids(&page), &page["next"]), (vec!["last"], &Value::Null));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_preview_has_the_first_whole_characters_of_each_payload() {
+    let site = TestNode::start().await;
+    site.until_upgraded().await;
+    let (fitting, long) = ("x".repeat(254), "é".repeat(500_000));
+    for payload in ["a", &fitting].into_iter().chain([&*long; 10]) {
+        site.add(json!({"payload": payload})).await;
+    }
+    let page = list(&site, "preview=true").await;
+    let items = page["items"].as_array().unwrap();
+    assert!(items.len() == 12 && items.iter().all(|job| job["payload"].is_null()));
+    assert_eq!(items[0]["payload_preview"], r#""a""#);
+    assert_eq!(items[1]["payload_preview"], json!(fitting).to_string());
+    for job in &items[2..] {
+        assert_eq!(job["payload_preview"], format!("\"{}…", "é".repeat(127)));
+    }
+    assert!(!list(&site, "brief=true").await.to_string().contains("payload"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retrying_selects_jobs_after_a_failed_attempt_or_step() {
+    let site = TestNode::start().await;
+    site.until_upgraded().await;
+    let error = json!({"step": "s", "workflow": true, "error": {"attempt": 1}});
+    let snooze = ("release", json!({"delay_ms": "1h"}));
+    for (id, calls) in [
+        ("attempt", vec![("fail", json!({}))]),
+        ("step", vec![("save", error.clone()), snooze.clone()]),
+        ("running", vec![("save", error)]),
+        ("snoozed", vec![snooze]),
+        ("asleep", vec![("wait", json!({"name": "nap", "sleep": true, "timeout_ms": "1h"}))]),
+    ] {
+        site.add(json!({"work_id": id, "backoff": {"initial_ms": "5m"}})).await;
+        let work = site.claim().await;
+        for (verb, body) in calls {
+            site.settle(verb, &work, body).await;
+        }
+    }
+    assert_eq!(ids(&list(&site, "retrying=true").await), ["attempt", "step"]);
+    assert_eq!(ids(&list(&site, "retrying=false").await), ["running", "snoozed", "asleep"]);
+    assert_eq!(ids(&list(&site, "retrying=true&state=running").await), [""; 0]);
+    assert_eq!(site.get("/work/count?retrying=true").await.json()["count"], 2);
+    let cancel = |it: Value| json!({"do": "cancel", "where": {"retrying": it}, "request_id": "r"});
+    site.refuses("/work/bulk", cancel(Value::Null), "where.retrying").await;
+    site.call("/work/bulk", cancel(true.into())).await;
+    site.post("/work/bulk", &cancel(false.into()).to_string()).await.failed(409, "id_conflict");
+    assert_eq!(ids(&list(&site, "state=cancelled").await), ["attempt", "step"]);
+}

@@ -25,6 +25,7 @@ const ROUTES: &[&str] = &[
     "POST /work/signal",
     "POST /work/send",
     "POST /work/restart",
+    "POST /work/announce",
     "POST /work/logs",
     "GET /work/logs/{work_id}",
     "DELETE /work/logs/{work_id}",

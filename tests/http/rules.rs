@@ -59,6 +59,7 @@ async fn answers(site: &TestNode) -> Vec<(String, crate::support::Reply)> {
     post("/work/fail", held(&batch[1])).await;
     post("/work/release", held(&batch[2])).await;
     post("/work/send", json!({"work_id": "e", "topic": "t"})).await;
+    post("/work/announce", json!({"node_id": "w", "concurrency": 2})).await;
     post("/work/restart", held(&batch[3])).await;
     post("/work/cancel", json!({"work_id": "e"})).await;
     post("/work/retry", json!({"work_id": "e"})).await;

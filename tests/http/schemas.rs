@@ -153,6 +153,7 @@ async fn answers_are_what_the_document_says() {
         .await;
     post("/work/send", json!({"work_id": held["work_id"], "topic": "t"})).await;
     post("/work/release", holding_of(&held)).await;
+    post("/work/announce", json!({"node_id": "w", "concurrency": 2})).await;
     post("/work/restart", holding_of(&held)).await;
     post("/work/cancel", json!({"work_id": "next"})).await;
     post("/work/claim", json!({"node_id": "w", "queues": ["empty"]})).await;

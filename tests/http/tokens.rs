@@ -34,7 +34,7 @@ const WHO: &[(&str, &str)] = &[
         "claim work admin",
         "POST /work/claim, POST /work/claim_batch, POST /work/start, POST /work/heartbeat, POST /work/complete, \
          POST /work/complete_batch, POST /work/fail, POST /work/release, POST /work/save, POST /work/wait, \
-         POST /work/restart, POST /work/logs",
+         POST /work/restart, POST /work/announce, POST /work/logs",
     ),
     ("claim work admin", "GET /gossip/keys"),
     (

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::support::{TestNode, poll, read_reply};
+use crate::support::{TestNode, eventually, poll, poll_with, read_reply};
 
 async fn claim(site: &TestNode, worker: &str) -> Value {
     site.done("/work/claim", &format!(r#"{{"node_id":"{worker}"}}"#)).await
@@ -141,4 +141,46 @@ async fn a_draining_worker_keeps_no_job_from_those_who_wait_behind_it() {
     site.done("/work/add", r#"{"work_id":"b","queue":"q"}"#).await;
     site.done("/workers/w/resume", "").await;
     assert_eq!(read_reply(&mut first).await.unwrap().json()["work"]["work_id"], "b");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_is_stopped_until_it_returns() {
+    let site = TestNode::start().await;
+    site.until_upgraded().await;
+    let stop = || site.call("/work/announce", json!({"node_id": "w", "stopped": true}));
+    let shown = async || {
+        let worker = site.get("/workers/w").await.json();
+        json!([worker["concurrency"], worker["stopped"]])
+    };
+    stop().await;
+    site.call("/work/announce", json!({"node_id": "w", "concurrency": 8})).await;
+    assert_eq!(shown().await, json!([8, null]));
+    stop().await;
+    assert_eq!(shown().await, json!([8, true]));
+    site.add(json!({})).await;
+    claim(&site, "w").await;
+    assert_eq!(shown().await, json!([8, null]));
+    stop().await;
+    let _waiting = poll(&site, "w", "empty").await;
+    eventually("the claim waits", async || shown().await == json!([8, null])).await;
+    site.refuses("/work/announce", json!({"node_id": "w", "concurrency": 0}), "concurrency").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_task_that_workers_lack_is_reported() {
+    let site = TestNode::start().await;
+    site.until_upgraded().await;
+    site.add(json!({"work_id": "j", "work_type": "shop.old"})).await;
+    for (reason, is_reported) in [("snoozed", false), ("the worker has no task of this type", true)]
+    {
+        for _ in 0..3 {
+            site.settle("release", &site.claim().await, json!({"reason": reason})).await;
+        }
+        let status = site.get("/status").await.json().to_string();
+        assert_eq!(status.contains("Workers lack the task shop.old"), is_reported, "{status}");
+    }
+    let _waiting = poll_with(&site, json!({"node_id": "w", "work_types": ["shop.new"]})).await;
+    let why = async || site.get("/work/why/j").await.json().to_string();
+    eventually("the claim waits", async || why().await.contains("a worker that has this task"))
+        .await;
 }

@@ -72,6 +72,7 @@ pub(crate) fn of_command(command: &Command) -> Vec<Feature> {
         Command::Claim(_)
         | Command::ClaimWith(_)
         | Command::Heartbeat(_)
+        | Command::Announce(_)
         | Command::WorkerDown(_) => vec![Feature::LostLeases],
         Command::Start(_) | Command::ReleaseWith(_) => vec![Feature::Prefetch],
         Command::Fail(_) => vec![Feature::Attempts],

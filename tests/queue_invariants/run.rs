@@ -309,6 +309,15 @@ impl Run {
     }
 
     fn claim(&mut self, queue: Queue, has_gpu: bool, starts: bool) {
+        // Neither a stop nor a low concurrency may affect the worker's leases or its claim.
+        let (worker, concurrency) = ("worker".parse().unwrap(), 1.try_into().ok());
+        if self.requests.is_multiple_of(4) {
+            self.send(vec![Command::Announce(Announcement {
+                worker,
+                concurrency,
+                is_stopped: true,
+            })]);
+        }
         let claim = calls::claim(queue, if starts { 1 } else { 2 }, has_gpu, self.request_id());
         let grants = calls::grants(self.call(vec![claim], vec![]).map(Ok));
         for job in &mut self.users.jobs {
@@ -484,6 +493,8 @@ impl Run {
                 self.users.on_retry(position, action != JobAction::Retry);
             }
             JobAction::RetryFrom(name) => {
+                // A waiting dead letter moves back.
+                job.queue = source.filter(|_| !job.state.is_terminal()).unwrap_or(job.queue);
                 job.forget_from(name);
                 self.users.on_retry(position, false);
             }

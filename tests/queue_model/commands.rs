@@ -210,6 +210,7 @@ impl Generator {
         }
         if self.has_marks() && self.profile.version >= 8 {
             self.add_second_thoughts(&mut commands);
+            commands.extend(self.announcement(&commands));
             if self.profile.has_workflows {
                 self.add_workflows(&mut commands);
             }
@@ -232,6 +233,16 @@ impl Generator {
             let operation = self.operation_on_letters();
             commands.push(Command::Operate(operation));
         }
+    }
+
+    /// In every fifth entry, a worker that claims also announces itself.
+    fn announcement(&self, commands: &[Command]) -> Option<Command> {
+        let worker = commands.iter().find_map(|command| match command {
+            Command::Claim(claim) if self.entries.is_multiple_of(5) => Some(claim.worker.clone()),
+            _ => None,
+        })?;
+        let (concurrency, is_stopped) = ((self.entries % 3).try_into().ok(), self.entries % 2 == 1);
+        Some(Command::Announce(queue::Announcement { worker, concurrency, is_stopped }))
     }
 
     /// The seed of what is looked at.

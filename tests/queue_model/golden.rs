@@ -463,6 +463,11 @@ fn bytes_of_kept_delays_provisional_queues_and_messages_are_those_of_version_8()
         |name| NewJob { delay: Delay::For(9), depends_on: vec![id("parent")], ..job(name) };
     let commands = vec![
         Command::Switch(Version(8)),
+        Command::Announce(queue::Announcement {
+            worker: "w".parse().unwrap(),
+            concurrency: 8.try_into().ok(),
+            is_stopped: true,
+        }),
         operate(1, Action::CreateProvisionalQueue(QueueName::parse("paused").unwrap())),
         Command::Add(Add { jobs: vec![job("parent"), delayed("retried"), delayed("cancelled")] }),
         operate(2, Action::PurgeQueue(job("parent").queue)),
@@ -481,7 +486,9 @@ fn bytes_of_kept_delays_provisional_queues_and_messages_are_those_of_version_8()
         outcome.result.expect("every command of the history is in order");
     }
     let records: Vec<Record> = state.freeze().records().collect();
-    for part in ["ProvisionalQueue", "KeptDelay", "PendingSince", "PutBackUntil", "Workflow"] {
+    for part in
+        ["ProvisionalQueue", "KeptDelay", "PendingSince", "PutBackUntil", "Workflow", "Announced"]
+    {
         assert!(format!("{records:?}").contains(part), "{part}");
     }
     let encoded: Vec<Vec<u8>> =
@@ -489,7 +496,7 @@ fn bytes_of_kept_delays_provisional_queues_and_messages_are_those_of_version_8()
     let all = encoded.concat();
     let decoded = encoded.iter().map(|bytes| options().deserialize::<Record>(bytes));
     assert_eq!(State::restore(decoded).unwrap(), state);
-    assert_eq!((all.len(), xxh3_64(&all)), (1_366, 12_113_673_019_339_669_852), "{FORMAT}");
+    assert_eq!((all.len(), xxh3_64(&all)), (1_411, 12_363_137_407_960_759_535), "{FORMAT}");
 }
 
 /// What the rules make of a long history that follows one version of them.
@@ -552,7 +559,7 @@ fn rules_make_of_a_history_what_each_version_made() {
     );
     assert_eq!(
         made_of_a_history(8, true),
-        (153_355, 13_820_656_545_803_197_208),
+        (154_024, 4_184_334_615_884_114_446),
         "version 8: {CHANGED}"
     );
     assert_eq!(

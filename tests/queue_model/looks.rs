@@ -179,6 +179,11 @@ pub(crate) fn compare_at_random(
     let limit = 1 + below(4);
     same("a list", &(&filter, &listed(state, &filter, limit)?), &(&filter, &views))?;
     views.reverse();
+    if below(4) == 0 {
+        let retrying = Filter { is_retrying: Some(below(4) > 0), ..Filter::default() };
+        let found = listed(state, &Filter::default().retrying(retrying.is_retrying), 1_000)?;
+        same("the jobs that await a retry", &found, &model.list(&retrying, None))?;
+    }
     let newest = Filter { order: Order::NewestFirst, ..filter };
     same("a list, newest first", &(&newest, listed(state, &newest, limit)?), &(&newest, views))
 }

@@ -424,6 +424,7 @@ impl Model {
             Command::Send(message) => self.send(message),
             Command::Restart(restart) => self.restart(restart),
             Command::MarkAttempt(holding, mark) => self.mark_attempt(holding, mark),
+            Command::Announce(announcement) => Ok(self.announce(announcement)),
             Command::Within(within) => self.within(within),
         }
     }

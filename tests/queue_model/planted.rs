@@ -163,6 +163,11 @@ pub(crate) enum Rule {
     DeadlocksSpanGroups,
     FinishedJobsCanDeadlock,
     PendingSince,
+    GrantsEndStops,
+    ConcurrencyStays,
+    AnnouncementsLeaveSpace,
+    StopsApart,
+    FilterByStepRetry,
     ViewsHavePresentLimit,
     UnsavedJobsFailInPlace,
     InterruptionsAreFree,
@@ -390,7 +395,7 @@ const RULES_OF_RESUMING: [Rule; 25] = [
 ];
 
 /// The rules of version 8.
-const RULES_SINCE_8: [Rule; 9] = [
+const RULES_SINCE_8: [Rule; 13] = [
     Rule::LargestQueueLosesLetters,
     Rule::FirstAddDecides,
     Rule::RetriesKeepDelays,
@@ -400,10 +405,15 @@ const RULES_SINCE_8: [Rule; 9] = [
     Rule::DeadlocksSpanGroups,
     Rule::FinishedJobsCanDeadlock,
     Rule::PendingSince,
+    Rule::GrantsEndStops,
+    Rule::ConcurrencyStays,
+    Rule::AnnouncementsLeaveSpace,
+    Rule::StopsApart,
 ];
 
 /// The rules that runs with workflows notice. `large/workflows.rs` has the others.
-const RULES_OF_WORKFLOWS: [Rule; 57] = [
+const RULES_OF_WORKFLOWS: [Rule; 58] = [
+    Rule::FilterByStepRetry,
     Rule::UnsavedJobsFailInPlace,
     Rule::InterruptionsAreFree,
     Rule::UnsavedReleasesFail,

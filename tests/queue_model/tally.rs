@@ -500,6 +500,7 @@ const RESUMING: &[&str] = &[
 
 /// What came with the eighth version of the rules.
 const SINCE_8: &[&str] = &[
+    "worker announced",
     "dead letter of the largest queue dropped",
     "provisional queue created",
     "provisional queue stays public",
@@ -651,6 +652,7 @@ fn names_of(reply: &CommandReply) -> Vec<String> {
         CommandReply::Waited { once, status } => named(&format!("wait {status:?}"), once),
         CommandReply::Signalled(once) => named("signalled", once),
         CommandReply::ErrorSaved { once, .. } => named("error saved", once),
+        CommandReply::Announced => vec!["worker announced".into()],
         CommandReply::LeaseSet => vec!["lease set".into()],
         CommandReply::RoomMade(0) => vec!["no room to make".into()],
         CommandReply::RoomMade(_) => vec!["room made".into()],

@@ -15,15 +15,15 @@ use super::{
 use crate::{
     queue::{JobId, QueueName, ScheduleName, ShareName, TokenName, WorkerId},
     wire::{
-        AccessResponse, AccessToken, AuditResponse, AwsKeyResponse, BulkAmong, BulkRequest,
-        BulkResponse, ChangeRequest, ChangeResponse, CloseRequest, CountResponse,
-        CreateTokenRequest, CreateTokenResponse, DeadLettersResponse, DiscardRequest,
-        DiscardResponse, ErrorsResponse, GossipKeysResponse, ListForm, ListOrder, ListResponse,
-        OperationRequest, PauseQueueRequest, QueueOperated, QueueResponse, QueuesResponse,
-        ReloadResponse, ResumeQueueRequest, RetryRequest, RetryResponse, RevokeTokenResponse,
-        ScheduleOperated, ScheduleResponse, SchedulesResponse, SetDeadLettersRequest,
-        SetQueueRequest, SetQueueResponse, SetScheduleRequest, TokensResponse, WhyResponse,
-        WorkerOperated, WorkerResponse, WorkersResponse,
+        AccessResponse, AccessToken, AnnounceRequest, AnnounceResponse, AuditResponse,
+        AwsKeyResponse, BulkAmong, BulkRequest, BulkResponse, ChangeRequest, ChangeResponse,
+        CloseRequest, CountResponse, CreateTokenRequest, CreateTokenResponse, DeadLettersResponse,
+        DiscardRequest, DiscardResponse, ErrorsResponse, GossipKeysResponse, ListForm, ListOrder,
+        ListResponse, OperationRequest, PauseQueueRequest, QueueOperated, QueueResponse,
+        QueuesResponse, ReloadResponse, ResumeQueueRequest, RetryRequest, RetryResponse,
+        RevokeTokenResponse, ScheduleOperated, ScheduleResponse, SchedulesResponse,
+        SetDeadLettersRequest, SetQueueRequest, SetQueueResponse, SetScheduleRequest,
+        TokensResponse, WhyResponse, WorkerOperated, WorkerResponse, WorkersResponse,
     },
 };
 
@@ -43,7 +43,10 @@ impl Client {
         // Older servers refuse these parameters, so the defaults aren't sent.
         let order = if form.order == ListOrder::Newest { "&order=newest" } else { "" };
         let brief = if form.brief { "&brief=true" } else { "" };
-        self.read(&(wanted.path("/work/list") + order + brief), RetryPolicy::UntilDeadline).await
+        let preview = if form.preview { "&preview=true" } else { "" };
+        let retrying = form.retrying.map(|it| format!("&retrying={it}")).unwrap_or_default();
+        let path = wanted.path("/work/list") + order + brief + preview + &retrying;
+        self.read(&path, RetryPolicy::UntilDeadline).await
     }
 
     /// Makes the server read its configuration, access tokens and gossip keys again. Only works on the server's machine.
@@ -310,6 +313,14 @@ impl Client {
         worker: &WorkerId,
     ) -> Result<Answer<WorkerOperated>, ClientError> {
         self.operate(Method::POST, &format!("/workers/{worker}/drain")).await
+    }
+
+    /// Reports a worker's concurrency or its clean stop. Requires log version 8.
+    pub async fn announce(
+        &self,
+        request: &AnnounceRequest,
+    ) -> Result<Answer<AnnounceResponse>, ClientError> {
+        self.post("/work/announce", request).await
     }
 
     /// Lets a drained worker get jobs again.

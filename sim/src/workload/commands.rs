@@ -209,6 +209,7 @@ fn kind(command: &Command) -> &'static str {
         Command::Send(_) => "`send`",
         Command::Restart(_) => "`restart`",
         Command::MarkAttempt(..) => "a mark of an attempt",
+        Command::Announce(_) => "`announce`",
         Command::Operate(operation) => kind_of_action(&operation.action),
         Command::Within(_) => "a command for some queues",
         Command::Claim(_) | Command::ClaimWith(_) => unreachable!("claims go another way"),

@@ -3,7 +3,7 @@
 //! Filters search this node's replica in several short reads, between which the state may change. The action is then
 //! proposed with the numbers of the found jobs, and the queue's rules check each job again.
 
-use std::{cmp::Reverse, sync::Arc};
+use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
 use tokio::task::yield_now;
 
@@ -34,8 +34,8 @@ const READS_MAX: usize = 100;
 const NAMED_MAX: usize = 10;
 /// The most different errors that a response distinguishes. Errors that come after that many are left out.
 const GROUPS_MAX: usize = 10_000;
-/// The most queues that a response names in a group of errors.
-const QUEUES_MAX: usize = 20;
+/// The most queues, and types, that a response names in a group of errors.
+const NAMES_PER_GROUP: usize = 20;
 
 pub(super) async fn change(mut call: Call) -> Result<Reply, Failure> {
     let request = ChangeRequest::parse(&call.body_alone()?)?;
@@ -57,11 +57,12 @@ pub(super) async fn change(mut call: Call) -> Result<Reply, Failure> {
 }
 
 pub(super) async fn bulk(mut call: Call) -> Result<Reply, Failure> {
-    let mut among = BulkAmong::parse(&call.body_alone()?)?;
+    let (mut among, retrying) = BulkAmong::parse_with_retrying(&call.body_alone()?)?;
     call.must_follow(4).await?;
     let request_id = among.request.request_id.take();
     // A retry sends the same request, even if its filter now finds other jobs.
-    let asked = serde_json::to_string(&among).expect("plain data serializes");
+    let mut asked = serde_json::to_string(&among).expect("plain data serializes");
+    asked.extend(retrying.map(|it| format!(" retrying={it}")));
     let BulkAmong { request, work_ids } = among;
     let (action, status) = action_of(&request);
     let mut filter = Filter {
@@ -75,6 +76,7 @@ pub(super) async fn bulk(mut call: Call) -> Result<Reply, Failure> {
         filter.states = request.deed.states(request.change.as_ref());
     }
     filter.states.extend(unblocks.then_some(JobState::Blocked));
+    filter = filter.retrying(retrying);
     let after = request.after.map(|Cursor(number)| number);
     let limit = request.limit.min(JOBS_AT_ONCE) as usize;
     let mut found = find(&call, &mut filter, &action, after, limit).await?;
@@ -255,9 +257,11 @@ async fn find(
 async fn scan_all(
     call: &Call,
     query: ListQuery,
+    retrying: Option<bool>,
     mut look: impl FnMut(&State, &Filter, Option<JobNumber>) -> Option<JobNumber> + Send,
 ) -> Result<Rev, Failure> {
-    let (mut consistency, mut filter) = (consistency(query.freshness), command::filter(query));
+    let mut consistency = consistency(query.freshness);
+    let mut filter = command::filter(query).retrying(retrying);
     let (mut after, mut first) = (None, None);
     loop {
         let looked = |state: &State, filter: &Filter| look(state, filter, after);
@@ -275,11 +279,12 @@ async fn scan_all(
 }
 
 pub(super) async fn count(call: Call) -> Result<Reply, Failure> {
-    let CountQuery { list: query, by, .. } = CountQuery::parse(call.query.as_deref())?;
+    let CountQuery { list: query, by, retrying, .. } = CountQuery::parse(call.query.as_deref())?;
     call.filters_within(query.queue.as_ref())?;
     let (freshness, mut states) = (query.freshness, StateCounts::new());
-    let rev =
-        scan_all(&call, query, |state, filter, after| state.count(filter, after, &mut states));
+    let rev = scan_all(&call, query, retrying, |state, filter, after| {
+        state.count(filter, after, &mut states)
+    });
     let rev = rev.await?;
     let body = CountResponse { count: states.values().sum(), states: by.map(|_| states), rev };
     Ok(Reply::ok(&body).at(rev).seen(freshness))
@@ -293,7 +298,7 @@ pub(super) async fn errors(call: Call) -> Result<Reply, Failure> {
         ..query
     };
     let (mut groups, mut count) = (ErrorGroups::new(), 0);
-    let rev = scan_all(&call, query, |state, filter, after| {
+    let rev = scan_all(&call, query, None, |state, filter, after| {
         let page = state.errors(filter, after);
         for (id, group) in page.groups {
             count += group.count;
@@ -321,18 +326,23 @@ fn error_group(group: queue::ErrorGroup) -> ErrorGroup {
         LEASE_ENDED => error + ", or its time limit was reached",
         _ => error,
     };
-    let mut queues: Vec<_> = group.queues.into_iter().collect();
-    queues.sort_by_key(|(_, count)| Reverse(*count));
     ErrorGroup {
         id: ErrorGroupId(group.id),
         error: in_full(group.pattern),
         count: group.count,
-        queues: queues.into_iter().take(QUEUES_MAX).collect(),
+        queues: most_frequent(group.queues),
+        work_types: most_frequent(group.work_types),
         first_at_ms: group.first_at.0,
         last_at_ms: group.last_at.0,
         work_id: group.job,
         example: in_full(group.error.to_string()),
     }
+}
+
+fn most_frequent<Name: Ord>(counts: BTreeMap<Name, u64>) -> BTreeMap<Name, u64> {
+    let mut counts: Vec<_> = counts.into_iter().collect();
+    counts.sort_by_key(|(_, count)| Reverse(*count));
+    counts.into_iter().take(NAMES_PER_GROUP).collect()
 }
 
 #[cfg(test)]

@@ -34,7 +34,8 @@ pub(super) async fn list(call: Call) -> Result<Reply, Failure> {
         ListOrder::Oldest => Order::OldestFirst,
         ListOrder::Newest => Order::NewestFirst,
     };
-    let rev = fill(&call, &mut page, Filter { order, ..command::filter(query) }, freshness).await?;
+    let filter = Filter { order, ..command::filter(query) }.retrying(form.retrying);
+    let rev = fill(&call, &mut page, filter, freshness).await?;
     let next = page.after.filter(|_| !page.is_at_end).map(|number| Cursor(number).to_string());
     let body = ListResponse { items: page.items, next, rev };
     Ok(Reply::ok(&body).at(rev).seen(freshness))
@@ -58,7 +59,11 @@ async fn fill(
         let looked = handle.search(consistency, call.hold, &mut filter, after, looked).await?;
         let ValueAtRevision { mut value, rev } = looked;
         let payloads = value.0.iter_mut().filter_map(|(_, seen)| views::payload_of(seen));
-        handle.fill_payloads(payloads).await?;
+        if form.preview {
+            handle.fill_truncated_payloads(payloads.collect()).await;
+        } else if !form.brief {
+            handle.fill_payloads(payloads).await?;
+        }
         // This replica's state never goes back in time, so later reads are at least as fresh as the
         // first.
         consistency = Consistency::Stale;

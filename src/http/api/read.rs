@@ -46,6 +46,11 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     }
     let relatives = if related { Some(relatives(&call, &found).await?) } else { None };
     let (dependencies, dependents) = relatives.unzip();
+    for attempt in &mut found.attempts {
+        if let Some((name, is_sleep)) = saved.as_ref().and_then(|it| it.wait_after(attempt.token)) {
+            (attempt.waited_for, attempt.slept) = (Some(name.clone()), is_sleep);
+        }
+    }
     let saved = saved.as_ref().and_then(super::saved::summary);
     let body = GetResponse { job: found, dependencies, dependents, saved, rev };
     Ok(Reply::ok(&body).at(rev).seen(query.freshness))

@@ -24,10 +24,10 @@ use crate::{
     queue::{JobId, QueueName, ScheduleName, Scope, ShareName, TokenName, WorkerId},
     wire::{
         AccessResponse, AddBatchRequest, AddBatchResponse, AddRequest, AddResponse,
-        AddVoterRequest, ApiError, AuditQuery, AuditResponse, AwsKeyResponse, BackupQuery,
-        BulkRequest, BulkResponse, CancelRequest, ChangeRequest, ChangeResponse,
-        ClaimBatchResponse, ClaimRequest, ClaimResponse, CloseRequest, Code, CompleteBatchRequest,
-        CompleteBatchResponse, CompleteRequest, ConfigChange, ConfigResponse,
+        AddVoterRequest, AnnounceRequest, AnnounceResponse, ApiError, AuditQuery, AuditResponse,
+        AwsKeyResponse, BackupQuery, BulkRequest, BulkResponse, CancelRequest, ChangeRequest,
+        ChangeResponse, ClaimBatchResponse, ClaimRequest, ClaimResponse, CloseRequest, Code,
+        CompleteBatchRequest, CompleteBatchResponse, CompleteRequest, ConfigChange, ConfigResponse,
         ConfirmBackupResponse, CountQuery, CountResponse, CreateTokenRequest, CreateTokenResponse,
         DeadLettersResponse, DeleteLogsResponse, DiscardRequest, DiscardResponse, ElectionStatus,
         ErrorsResponse, Event, EventsQuery, ForNodeResponse, GetQuery, GetResponse,
@@ -99,6 +99,7 @@ const BULK_AUDIT: &[&str] = &[
     "where.tags",
     "where.share",
     "where.paused",
+    "where.retrying",
     "ignore_dependencies",
     "change.back",
     "where.node_id",
@@ -214,11 +215,11 @@ fn jobs() -> Vec<Route> {
             .returns::<DeadLettersResponse>(),
         Route::new(Method::GET, "/work/list", READ, list::list)
             .with_summary("Lists the jobs that meet all conditions, oldest or newest first, page by page.")
-            .query::<PageQuery>(&[FILTER_QUERY, &["limit", "after", "consistency", "order", "brief"]].concat())
+            .query::<PageQuery>(&[FILTER_QUERY, &["limit", "after", "consistency", "order", "brief", "preview", "retrying"]].concat())
             .returns::<ListResponse>(),
         Route::new(Method::GET, "/work/count", READ, bulk::count)
             .with_summary("Counts the jobs that meet all conditions.")
-            .query::<CountQuery>(&[FILTER_QUERY, &["limit", "consistency", "by"]].concat())
+            .query::<CountQuery>(&[FILTER_QUERY, &["limit", "consistency", "by", "retrying"]].concat())
             .returns::<CountResponse>(),
         Route::new(Method::GET, "/work/errors", READ, bulk::errors)
             .with_summary("Groups the errors of failed jobs, the most frequent first.")
@@ -539,6 +540,11 @@ fn workers() -> Vec<Route> {
         route.may_take::<OperationRequest>().takes_idempotency_key().returns::<WorkerOperated>()
     };
     vec![
+        Route::new(Method::POST, "/work/announce", CLAIM, workers::announce)
+            .fails(&[Code::WrongState, Code::DiskFull, Code::MemoryFull])
+            .with_summary("Reports a worker's concurrency or its clean stop, for `GET /workers`.")
+            .takes::<AnnounceRequest>()
+            .returns::<AnnounceResponse>(),
         Route::new(Method::GET, "/workers", READ, workers::list)
             .with_summary("Lists the workers that were active in the last hour, by name.")
             .query::<NamesQuery<WorkerId>>(NAMES_QUERY)

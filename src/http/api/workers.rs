@@ -1,4 +1,4 @@
-//! `GET /workers`, `GET /workers/{node_id}`, `POST /workers/{node_id}/drain`, `…/resume`.
+//! `GET /workers`, `GET /workers/{node_id}`, `POST /workers/{node_id}/drain`, `…/resume`, `POST /work/announce`.
 
 use crate::{
     http::{
@@ -7,10 +7,10 @@ use crate::{
         convert::present::views,
     },
     node::{PollingWorker, ValueAtRevision},
-    queue::{Action, WorkerId},
+    queue::{Action, Announcement, Command, WorkerId},
     wire::{
-        ApiError, Code, Done, Freshness, NamesQuery, OperationRequest, WorkerOperated,
-        WorkerResponse, WorkersResponse,
+        AnnounceRequest, AnnounceResponse, ApiError, Code, Done, Freshness, NamesQuery,
+        OperationRequest, WorkerOperated, WorkerResponse, WorkersResponse,
     },
 };
 
@@ -42,6 +42,15 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
 /// The workers that ask for jobs, or did so before they got busy, through any voter.
 async fn pollers(call: &Call, freshness: Freshness) -> Vec<PollingWorker> {
     call.server.handle.pollers_everywhere(consistency(freshness)).await
+}
+
+pub(super) async fn announce(mut call: Call) -> Result<Reply, Failure> {
+    let AnnounceRequest { node_id, concurrency, stopped } =
+        AnnounceRequest::parse(&call.body_alone()?)?;
+    let worker = call.worker(node_id.clone());
+    let announcement = Announcement { worker, concurrency, is_stopped: stopped };
+    let rev = call.submit_one(Command::Announce(announcement)).await?.rev;
+    Ok(Reply::ok(&AnnounceResponse { node_id, rev }).at(rev))
 }
 
 pub(super) async fn drain(call: Call) -> Result<Reply, Failure> {

@@ -25,6 +25,7 @@ pub(crate) fn allows_restricted_tokens(path: &str) -> bool {
             "/openapi.json",
             "/work/add",
             "/work/add_batch",
+            "/work/announce",
             "/work/cancel",
             "/work/claim",
             "/work/claim_batch",
@@ -93,6 +94,7 @@ impl<'command> AffectedJobs<'command> {
                 let known = heartbeat.items.iter().map(|beat| &beat.holding.job).collect();
                 Self { new: vec![], known }
             }
+            Command::Announce(_) => Self::default(),
             _ => return None,
         })
     }

@@ -32,6 +32,11 @@ impl Handle {
         self.node().payloads.fill(payloads).await.map(drop).map_err(not_ready)
     }
 
+    /// Like [`Handle::fill_payloads`], after [`PayloadBytes::truncate`]. It neither detects nor repairs damage.
+    pub async fn fill_truncated_payloads(&self, payloads: Vec<&mut PayloadBytes>) {
+        self.node().payloads.store().fill_truncated(payloads).await;
+    }
+
     /// Reads the state with a filter. The first read finds the long payloads that may have the filter's text, and the second read
     /// gets the result of that search. Without a text, there is only one read.
     ///

@@ -123,6 +123,7 @@ fn holdings(command: &Command) -> impl Iterator<Item = &LeaseRef> {
         | Command::Cancel(_)
         | Command::CancelLate(_)
         | Command::Operate(_)
+        | Command::Announce(_)
         | Command::WorkerDown(_)
         | Command::Switch(_)
         | Command::TakeOver(_)

@@ -107,6 +107,7 @@ impl PriorityLane {
             | Command::Signal(_)
             | Command::SignalWith { .. }
             | Command::Send(_)
+            | Command::Announce(_)
             | Command::Restart(_)
             | Command::Save(_) => Self::Claim,
             // `WorkerDown` is rare, and the jobs of a dead worker can't run elsewhere before it is applied.

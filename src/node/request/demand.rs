@@ -21,6 +21,7 @@ pub(super) fn refused_from(command: &Command) -> Pressure {
         | Command::AddWith(_)
         | Command::AddUnique(_)
         | Command::AddTo(_)
+        | Command::Announce(_)
         | Command::Fire(_) => Pressure::NoAdds,
         Command::Complete(complete) => completion_refused_from(complete),
         Command::CompleteWith(with) => completion_refused_from(&with.complete),
@@ -204,6 +205,7 @@ fn extra_cost(command: &Command) -> ExtraCommandCost<'_> {
         | Command::Send(_)
         | Command::Restart(_)
         | Command::MarkAttempt(..)
+        | Command::Announce(_)
         | Command::MakeRoom(_) => ExtraCommandCost::None,
     }
 }
@@ -318,6 +320,7 @@ mod tests {
             | Command::AddWith(_)
             | Command::AddUnique(_)
             | Command::AddTo(_)
+            | Command::Announce(_)
             | Command::Fire(_) => Pressure::NoAdds,
             // These samples have follow-up jobs.
             Command::Complete(_) | Command::CompleteWith(_) | Command::CompleteUnique(_) => {

@@ -243,6 +243,7 @@ fn steps(command: &Command) -> usize {
         | Command::SetLease(_)
         | Command::Cancel(_)
         | Command::CancelLate(_)
+        | Command::Announce(_)
         | Command::WorkerDown(_)
         | Command::Switch(_)
         | Command::TakeOver(_) => 1,

@@ -9,6 +9,7 @@ use std::{
     },
 };
 
+use super::missing_tasks::{self, MissingTasks};
 use crate::queue::{
     CallEffect, Command, CommandReply, Entry, JobId, JobOrTombstone, JobView, Outcome, QueueName,
     SaveTarget, State, WallMs,
@@ -41,6 +42,7 @@ pub(crate) struct QueueAttemptFailureStreaks {
     runs: Mutex<BTreeMap<QueueName, QueueAttemptFailureStreak>>,
     /// The length of `runs`, which is usually 0. Readable without the lock.
     count: AtomicUsize,
+    pub(crate) missing_tasks: MissingTasks,
 }
 
 /// An attempt that an entry may end: the index of the command, and its job.
@@ -53,6 +55,9 @@ impl QueueAttemptFailureStreaks {
         let ends = entry.commands.iter().enumerate().filter_map(|(index, command)| {
             match command.inner() {
                 Command::Fail(fail) => Some((index, fail.holding.job.clone())),
+                Command::ReleaseWith(it) if it.reason.as_ref()?.contains(missing_tasks::REASON) => {
+                    Some((index, it.release.holding.job.clone()))
+                }
                 Command::Save(save) => match save.target {
                     SaveTarget::StepError(_) => Some((index, save.holding.job.clone())),
                     // A workflow that loops never completes.
@@ -85,6 +90,10 @@ impl QueueAttemptFailureStreaks {
                     CommandReply::Completed { once: CallEffect::First, .. }
                     | CommandReply::Saved { once: CallEffect::First, .. },
                 )) => false,
+                Some(Ok(CommandReply::Released(CallEffect::First))) => {
+                    self.missing_tasks.note_release(&job, state);
+                    continue;
+                }
                 _ => continue,
             };
             if let Some(JobOrTombstone::Job(job)) = state.job(&job) {

@@ -9,6 +9,7 @@ mod job_ends;
 mod last_backup;
 mod lease_losses;
 mod machine;
+mod missing_tasks;
 mod observers;
 mod offline;
 mod payloads;
@@ -29,6 +30,7 @@ pub use job_counters::{JobEventCounts, JobMetrics};
 pub(crate) use last_backup::LastBackup;
 pub(crate) use lease_losses::{LeaseLossNotifier, LeaseLossWatch, WORKER_GONE};
 pub(crate) use machine::Machine;
+pub(crate) use missing_tasks::MissingTask;
 pub(crate) use observers::{DiskFootprint, EventListeners, Observers, WaitingClaimNotifier};
 pub use offline::OfflineQueue;
 pub(crate) use payloads::{

@@ -7,11 +7,11 @@ use std::{collections::BTreeSet, sync::Arc};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::{
-    Add, AddToExistingQueue, AddUnique, AddWithConditions, AttemptMark, Cancel, CancelByToken,
-    Change, Command, CommandReply, Complete, CompleteUnique, CompleteWithConditions, Fail,
-    Heartbeat, JobId, LeaseRef, NewJob, PauseShare, QueueName, QueuePattern, Rejection, Release,
-    ReleaseWithDetails, Restart, Save, SendMessage, SetLease, Signal, State, Wait, WorkerId,
-    WorkflowWait, model::chain, state::FoundJobOrTombstone,
+    Add, AddToExistingQueue, AddUnique, AddWithConditions, Announcement, AttemptMark, Cancel,
+    CancelByToken, Change, Command, CommandReply, Complete, CompleteUnique, CompleteWithConditions,
+    Fail, Heartbeat, JobId, LeaseRef, NewJob, PauseShare, QueueName, QueuePattern, Rejection,
+    Release, ReleaseWithDetails, Restart, Save, SendMessage, SetLease, Signal, State, Wait,
+    WorkerId, WorkflowWait, model::chain, state::FoundJobOrTombstone,
 };
 
 /// The queues that a token is limited to.
@@ -24,7 +24,7 @@ pub struct QueueRestriction(pub Arc<BTreeSet<QueuePattern>>);
 pub struct RestrictedCommand {
     /// The queues.
     pub reach: QueueRestriction,
-    /// An add, a cancel, a signal, a message, or a call of a job's holder. Other commands can't be decoded.
+    /// An add, a cancel, a signal, a message, an announcement, or a call of a job's holder. Other commands can't be decoded.
     #[serde(deserialize_with = "about_single_jobs")]
     pub command: Command,
 }
@@ -158,6 +158,7 @@ fn about_single_jobs<'de, D: Deserializer<'de>>(source: D) -> Result<Command, D:
         Send(Box<SendMessage>),
         Restart(Box<Restart>),
         MarkAttempt(LeaseRef, AttemptMark),
+        Announce(Announcement),
     }
 
     Ok(match RestrictedCommandDef::deserialize(source)? {
@@ -187,5 +188,6 @@ fn about_single_jobs<'de, D: Deserializer<'de>>(source: D) -> Result<Command, D:
         RestrictedCommandDef::Send(it) => Command::Send(it),
         RestrictedCommandDef::Restart(it) => Command::Restart(it),
         RestrictedCommandDef::MarkAttempt(holding, mark) => Command::MarkAttempt(holding, mark),
+        RestrictedCommandDef::Announce(it) => Command::Announce(it),
     })
 }

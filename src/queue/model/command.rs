@@ -3,6 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    num::NonZeroU32,
     sync::Arc,
 };
 
@@ -105,6 +106,8 @@ pub enum Command {
     Restart(Box<Restart>),
     /// The worker starts its attempt if it hasn't, and marks it.
     MarkAttempt(LeaseRef, AttemptMark),
+    /// A worker reports its concurrency, or that it has stopped.
+    Announce(Announcement),
 }
 
 impl Command {
@@ -496,6 +499,17 @@ pub struct WorkerDown {
     pub worker: WorkerId,
     /// The session. It ends together with all earlier sessions of the worker; later ones continue.
     pub session: u64,
+}
+
+/// What a worker says about itself. Only reads depend on it.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Announcement {
+    /// The worker.
+    pub worker: WorkerId,
+    /// How many jobs the worker runs at once. `None` keeps the last value.
+    pub concurrency: Option<NonZeroU32>,
+    /// Whether the worker has stopped cleanly.
+    pub is_stopped: bool,
 }
 
 /// The first command of a new leader.

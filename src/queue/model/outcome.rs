@@ -206,6 +206,8 @@ pub enum CommandReply {
         /// The time until the step's next attempt, ms. `None` if the step has its outcome.
         retry_in_ms: Option<u64>,
     },
+    /// The reply to [`crate::Command::Announce`].
+    Announced,
 }
 
 /// Whether this call or an earlier one had the effect.

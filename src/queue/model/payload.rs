@@ -111,6 +111,14 @@ impl PayloadBytes {
         }
     }
 
+    /// Keeps the first `len` bytes. A stored payload then no longer matches its hash.
+    pub fn truncate(&mut self, len: u32) {
+        match self {
+            Self::Here(bytes) => bytes.truncate(len as usize),
+            Self::Stored(stored) => stored.len = stored.len.min(len),
+        }
+    }
+
     /// Whether this payload has the same bytes as the payload of a command.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         match (self, other) {

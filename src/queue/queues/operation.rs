@@ -256,6 +256,7 @@ impl CommandReply {
             | Self::RoomMade(_)
             | Self::SharePaused
             | Self::LeaseSet
+            | Self::Announced
             | Self::ShortageSet => {}
         }
         repeated

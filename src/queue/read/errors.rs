@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    AttemptEnd, Filter, JobId, JobNumber, JobView, QueueName, State, WallMs,
+    AttemptEnd, Filter, JobId, JobNumber, JobView, QueueName, State, WallMs, WorkType,
     model::job::{Job, Phase},
     read::{escapes::without_escapes, query::error_of},
 };
@@ -24,6 +24,8 @@ pub struct ErrorGroup {
     pub count: u64,
     /// The number of jobs in each queue.
     pub queues: BTreeMap<QueueName, u64>,
+    /// The number of jobs of each type.
+    pub work_types: BTreeMap<WorkType, u64>,
     /// The time when the first job ended.
     pub first_at: WallMs,
     /// The time when the last job ended.
@@ -100,6 +102,9 @@ impl ErrorGroup {
         for (queue, count) in other.queues {
             *self.queues.entry(queue).or_default() += count;
         }
+        for (work_type, count) in other.work_types {
+            *self.work_types.entry(work_type).or_default() += count;
+        }
         self.first_at = self.first_at.min(other.first_at);
         if other.last_at >= self.last_at {
             (self.last_at, self.job, self.error) = (other.last_at, other.job, other.error);
@@ -123,6 +128,7 @@ impl State {
                 pattern,
                 count: 0,
                 queues: BTreeMap::new(),
+                work_types: BTreeMap::new(),
                 first_at: at,
                 last_at: at,
                 job: job.id.clone(),
@@ -130,6 +136,7 @@ impl State {
             });
             group.count += 1;
             *group.queues.entry(job.attributes.queue.clone()).or_default() += 1;
+            *group.work_types.entry(job.attributes.work_type.clone()).or_default() += 1;
             group.first_at = group.first_at.min(at);
             if at >= group.last_at {
                 (group.last_at, group.job, group.error) = (at, job.id.clone(), error);

@@ -9,8 +9,8 @@ use std::{
 use memchr::memchr2_iter;
 
 use crate::{
-    JobId, JobNumber, JobState, PayloadBytes, QueueName, Rev, ShareName, State, StoredPayload,
-    WallMs, WorkType, WorkerId,
+    AttemptEnd, JobId, JobNumber, JobState, PayloadBytes, QueueName, Rev, ShareName, State,
+    StoredPayload, WallMs, WorkType, WorkerId,
     index::{bit_set::SparseBitSet, counts::StateCounts},
     model::job::{Job, Phase},
     read::errors,
@@ -34,6 +34,8 @@ pub struct Filter {
     pub share: Option<ShareName>,
     /// Whether the job's queue or share is paused.
     pub is_paused: Option<bool>,
+    /// Whether the job awaits a retry, or that of a step. Set it with [`Filter::retrying`].
+    pub is_retrying: Option<bool>,
     /// Whether the job must be a moved dead letter.
     pub only_dead_letters: bool,
     /// Whether a blocked job must be one that a retry has left blocked. Only those can stop waiting for their dependencies.
@@ -71,6 +73,8 @@ pub enum Order {
     NewestFirst,
 }
 
+/// The states in which a job can await a retry.
+const RETRYING_STATES: [JobState; 2] = [JobState::Scheduled, JobState::Pending];
 /// The most jobs from an index that one search step sorts. With more, a search checks all jobs instead.
 const INDEXED_MAX: usize = 5 * SCAN_MAX;
 /// The number of jobs that one search step checks. The limit keeps a filter with few matches from blocking the queue.
@@ -161,6 +165,16 @@ impl State {
         })
     }
 
+    /// Whether a job waits after a failed or lost attempt, or has a step to retry. A retry by an operator and a move to a
+    /// dead-letter queue reset the attempts, so they don't count.
+    fn is_retrying(&self, job: &Job) -> bool {
+        let end = job.attempts.last().and_then(|attempt| attempt.ended.as_ref());
+        let has_failed =
+            job.attempts_used > 0 && end.is_some_and(|it| it.how != AttemptEnd::Released);
+        RETRYING_STATES.contains(&self.state_now(job))
+            && (has_failed || job.workflow().errors.iter().any(|error| error.retry_at.is_some()))
+    }
+
     /// The counts of the jobs that match all of the filter except its states; `None` if they require a search.
     fn known_counts(&self, filter: &Filter) -> Option<StateCounts> {
         let (queue, states) = (filter.queue.clone(), filter.states.clone());
@@ -238,6 +252,17 @@ impl State {
 }
 
 impl Filter {
+    /// Sets `is_retrying`, and narrows the states to match: a search uses their index, and a bulk action checks them again.
+    #[must_use]
+    pub fn retrying(mut self, is_retrying: Option<bool>) -> Self {
+        let mut states = RETRYING_STATES.to_vec();
+        states.retain(|state| self.states.is_empty() || self.states.contains(state));
+        if is_retrying == Some(true) && !states.is_empty() {
+            self.states = states;
+        }
+        Self { is_retrying, ..self }
+    }
+
     /// Whether a payload contains the filter's text.
     pub fn is_in(&self, payload: &[u8]) -> bool {
         self.text.as_ref().is_none_or(|text| contains(payload, text))
@@ -252,6 +277,7 @@ impl Filter {
             && (self.states.is_empty() || self.states.contains(&state.state_now(job)))
             && self.share.as_ref().is_none_or(|share| job.share() == Some(share))
             && self.is_paused.is_none_or(|is_paused| state.is_paused(job) == is_paused)
+            && self.is_retrying.is_none_or(|is_retrying| state.is_retrying(job) == is_retrying)
             && (!self.only_retried_if_blocked
                 || job.phase.is_put_back()
                 || state.state_now(job) != JobState::Blocked)

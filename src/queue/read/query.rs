@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    num::NonZeroU32,
     ops::Bound,
     sync::Arc,
 };
@@ -242,6 +243,10 @@ pub struct WorkerView {
     pub held: usize,
     /// The time of the last grant, heartbeat or drain, with a precision of 10 s.
     pub seen_at: WallMs,
+    /// The concurrency that the worker has announced.
+    pub concurrency: Option<NonZeroU32>,
+    /// Whether all workers of this name have stopped cleanly.
+    pub is_stopped: bool,
 }
 
 /// A session that holds jobs.

@@ -26,6 +26,8 @@ pub struct SavedView {
     /// The number of messages that were deleted unread, usually because the job completed.
     pub dropped_messages: u64,
     saved: Option<Arc<SavedState>>,
+    /// Also for a completed job, which keeps the names of its waits.
+    history: Option<Arc<SavedState>>,
     last_token: Option<Token>,
     now: (ClockMs, WallMs),
 }
@@ -95,6 +97,12 @@ impl SavedView {
 
     fn workflow(&self) -> &WorkflowState {
         self.saved.as_ref().map_or(&NO_WORKFLOW, |saved| saved.workflow())
+    }
+
+    /// The name of the wait whose last release ended this attempt, and whether it is a sleep.
+    pub fn wait_after(&self, token: Token) -> Option<(&StepName, bool)> {
+        let wait = self.history.as_ref()?.waits.iter().rfind(|it| it.released == Some(token))?;
+        Some((&wait.name, wait.is_sleep))
     }
 
     /// How often the job has restarted.
@@ -189,6 +197,7 @@ impl State {
             saved: job
                 .filter(|job| job.state() != JobState::Completed)
                 .and_then(|job| job.saved().cloned()),
+            history: job.and_then(|job| job.saved().cloned()),
             step_attempts: job.map_or(0, |job| self.step_attempts(job)),
             dropped_messages: job.map_or(0, |job| job.workflow().dropped_messages),
             last_token: job.and_then(|job| job.last_token()),

@@ -96,6 +96,7 @@ pub(crate) const TURNS_OF_QUEUE: StateFootprint = size(1000, 0);
 /// With the longest names.
 const RESERVATION: StateFootprint = size(250, 306);
 const WORKER: StateFootprint = size(330, 51);
+const ANNOUNCED_WORKER: StateFootprint = size(330, 57);
 const OPERATION: StateFootprint = size(280, 66);
 const MERGED: StateFootprint = size(290, 60);
 const SHARE_TIMES: StateFootprint = size(310, 66);
@@ -444,7 +445,8 @@ impl EstimateFootprint for (&MergedId, &MergedAdd) {
 
 impl EstimateFootprint for WorkerRecord {
     fn weigh(&self) -> StateFootprint {
-        WORKER + texts([self.id.whole()]) + self.labels.weigh()
+        let record = if self.has_announced() { ANNOUNCED_WORKER } else { WORKER };
+        record + texts([self.id.whole()]) + self.labels.weigh()
     }
 }
 

@@ -2,15 +2,16 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    num::NonZeroU32,
     ops::Bound,
 };
 
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    CallEffect, Claim, ClockMs, CommandReply, Heartbeat, HeartbeatItemStatus, HeartbeatResult,
-    Rejection, SEEN_GRAIN_MS, State, WallMs, WorkerId, WorkerView, read::weight::EstimateFootprint,
-    state::FoundJobOrTombstone, workers::session::Session,
+    Announcement, CallEffect, Claim, ClockMs, CommandReply, Heartbeat, HeartbeatItemStatus,
+    HeartbeatResult, Rejection, SEEN_GRAIN_MS, State, WallMs, WorkerId, WorkerView,
+    read::weight::EstimateFootprint, state::FoundJobOrTombstone, workers::session::Session,
 };
 
 /// The stored data of a worker. Other crates see it as [`crate::WorkerView`].
@@ -29,6 +30,12 @@ pub struct WorkerRecord {
     pub(crate) seen: ClockMs,
     /// The wall clock at the last grant, heartbeat or drain.
     pub(crate) seen_at: WallMs,
+    /// The last announced concurrency. A snapshot stores this field and the next beside the rest.
+    #[serde(skip)]
+    pub(crate) concurrency: Option<NonZeroU32>,
+    /// Whether the worker has announced its stop, and has got no job since.
+    #[serde(skip)]
+    pub(crate) is_stopped: bool,
 }
 
 /// When each worker was last seen. The state forgets workers in this order. Derived; rebuilt at load.
@@ -61,7 +68,7 @@ impl LastSeenIndex {
 impl State {
     /// The workers of this name, as one. `None` if none is known.
     pub fn worker(&self, name: &WorkerId) -> Option<WorkerView> {
-        let latest = self.namesakes(name).max_by_key(|record| record.seen)?;
+        let latest = self.namesakes(name).max_by_key(|record| (!record.is_stopped, record.seen))?;
         Some(WorkerView {
             id: name.plain(),
             labels: latest.labels.clone(),
@@ -70,6 +77,8 @@ impl State {
             is_draining: self.namesakes(name).any(|record| record.is_draining),
             held: self.holders_named(name).map(|worker| self.held_by(worker)).sum(),
             seen_at: latest.seen_at,
+            concurrency: self.namesakes(name).find_map(|record| record.concurrency),
+            is_stopped: latest.is_stopped,
         })
     }
 
@@ -110,6 +119,19 @@ impl State {
         Ok(CommandReply::DrainSet(CallEffect::First))
     }
 
+    /// Announcements may fill only half of the list of workers, because sessions and drains need their records.
+    pub(crate) fn announce(&mut self, announcement: &Announcement) -> CommandReply {
+        let Announcement { worker, concurrency, is_stopped } = announcement;
+        if (self.workers.len() as u64) < self.limits.workers_max / 2 {
+            _ = self.ensure_worker(worker);
+        }
+        self.see_worker(worker, |record| {
+            record.concurrency = concurrency.or(record.concurrency);
+            record.is_stopped = *is_stopped;
+        });
+        CommandReply::Announced
+    }
+
     /// Records a successful claim. Adds the worker if the limit on workers allows it.
     pub(crate) fn note_claim(&mut self, claim: &Claim) {
         let session = claim.session.map(Session::begun);
@@ -117,6 +139,7 @@ impl State {
             self.clock < record.seen.after(SEEN_GRAIN_MS)
                 && (session.is_none() || record.session == session)
                 && record.labels == claim.labels
+                && !record.is_stopped
         };
         if self.workers.get(&claim.worker).is_some_and(is_known)
             || self.ensure_worker(&claim.worker).is_err()
@@ -125,6 +148,7 @@ impl State {
         }
         self.see_worker(&claim.worker, |record| {
             record.session = session.or(record.session);
+            record.is_stopped = false;
             if record.labels != claim.labels {
                 record.labels.clone_from(&claim.labels);
             }
@@ -242,7 +266,20 @@ impl State {
 impl WorkerRecord {
     /// A new worker that was just seen.
     fn new(id: WorkerId, seen: ClockMs, seen_at: WallMs) -> Self {
-        Self { id, labels: BTreeMap::new(), session: None, is_draining: false, seen, seen_at }
+        Self {
+            id,
+            labels: BTreeMap::new(),
+            session: None,
+            is_draining: false,
+            seen,
+            seen_at,
+            concurrency: None,
+            is_stopped: false,
+        }
+    }
+
+    pub(crate) fn has_announced(&self) -> bool {
+        self.concurrency.is_some() || self.is_stopped
     }
 }
 

@@ -90,6 +90,7 @@ impl Model {
             Command::Operate(operation) => self.purged_met_by(operation),
             // The jobs of a worker that is down are met one by one.
             Command::WorkerDown(_)
+            | Command::Announce(_)
             | Command::Switch(_)
             | Command::SetShortage(_)
             | Command::TakeOver(_)

@@ -1,7 +1,5 @@
 //! The sessions of command workers: of each worker only the last may claim and hold.
 
-use std::collections::BTreeMap;
-
 use queue::{
     AttemptEnd, CallEffect, Claim, CommandReply, LeaseRef, Rejection, SessionView, WorkerDown,
     WorkerId,
@@ -55,7 +53,7 @@ impl Model {
 
     pub(super) fn worker_down(&mut self, down: &WorkerDown) -> Result<CommandReply, Rejection> {
         let WorkerDown { worker: id, session } = down;
-        let (clock, wall, has_room) = (self.clock, self.wall, self.can_add_workers());
+        let (clock, has_room) = (self.clock, self.can_add_workers());
         if self.is_over(id, *session) {
             return Ok(CommandReply::WorkerDown(CallEffect::Duplicate));
         }
@@ -68,15 +66,7 @@ impl Model {
                     retry_after_ms: first.saturating_sub(clock).max(1),
                 });
             }
-            self.workers.push(Worker {
-                id: id.clone(),
-                labels: BTreeMap::new(),
-                session: None,
-                over: None,
-                draining: false,
-                seen: clock,
-                seen_at: wall,
-            });
+            self.add_worker(id);
         }
         let worker = self.worker_mut(id).unwrap();
         worker.session = Some(*session);

@@ -77,6 +77,19 @@ impl Model {
             .or_else(|| failures.find_map(|end| end.error.clone()))
     }
 
+    fn is_retrying(&self, job: &Job) -> bool {
+        let JobView { state, attempts, attempts_used, .. } = self.view(job);
+        let end = attempts.last().and_then(|attempt| attempt.end).filter(|_| attempts_used > 0);
+        let has_step =
+            job.errors().any(|it| !it.failure.is_final) && self.follows(Rule::FilterByStepRetry);
+        matches!(state, JobState::Scheduled | JobState::Pending)
+            && (has_step
+                || matches!(
+                    end,
+                    Some(AttemptEnd::Failed | AttemptEnd::Expired | AttemptEnd::WorkerDown)
+                ))
+    }
+
     fn is_paused(&self, job: &Job) -> bool {
         let by_share = job.share().is_some_and(|share| self.pauses.contains_key(&share));
         self.settings(&job.new.queue).is_paused || by_share && !self.ignores(Rule::FilterByPause)
@@ -203,7 +216,11 @@ impl Model {
         let view = |name: WorkerId| {
             let is_named = |id: &WorkerId| self.has_name(id, &name, Rule::WorkersAsOne);
             let named = || self.workers.iter().filter(|worker| is_named(&worker.id));
-            let last: &Worker = named().max_by_key(|worker| (worker.seen, &worker.id))?;
+            let is_stopped = named().all(|worker| worker.is_stopped);
+            let shown =
+                named().filter(|it| is_stopped || !it.is_stopped || self.ignores(Rule::StopsApart));
+            let announced = named().filter(|it| it.concurrency.is_some()).min_by_key(|it| &it.id);
+            let last: &Worker = shown.max_by_key(|worker| (worker.seen, &worker.id))?;
             Some(WorkerView {
                 id: name.clone(),
                 labels: last.labels.clone(),
@@ -212,6 +229,8 @@ impl Model {
                 is_draining: named().any(|worker| worker.draining),
                 held: self.held_by(is_named).len(),
                 seen_at: WallMs(last.seen_at),
+                concurrency: announced.and_then(|worker| worker.concurrency),
+                is_stopped: last.is_stopped,
             })
         };
         let names: BTreeSet<WorkerId> = self.workers.iter().map(|it| it.id.plain()).collect();
@@ -242,6 +261,7 @@ impl Model {
                     || filter.share == job.held_to.share
                     || self.ignores(Rule::FilterByShare))
                 && filter.is_paused.is_none_or(|is_paused| self.is_paused(job) == is_paused)
+                && filter.is_retrying.is_none_or(|is_retrying| self.is_retrying(job) == is_retrying)
                 && (!filter.only_dead_letters
                     || job.dead_letter_of().is_some()
                     || self.ignores(Rule::FilterByMark))

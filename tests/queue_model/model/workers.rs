@@ -1,8 +1,8 @@
 //! What is known of workers.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, num::NonZeroU32};
 
-use queue::{CallEffect, Capacity, Claim, CommandReply, Need, Rejection, WorkerId};
+use queue::{Announcement, CallEffect, Capacity, Claim, CommandReply, Need, Rejection, WorkerId};
 
 use super::{Model, Rule};
 
@@ -16,11 +16,43 @@ pub(crate) struct Worker {
     pub(crate) draining: bool,
     pub(crate) seen: u64,
     pub(crate) seen_at: u64,
+    pub(crate) concurrency: Option<NonZeroU32>,
+    pub(crate) is_stopped: bool,
 }
 
 impl Model {
     pub(super) fn can_add_workers(&self) -> bool {
         (self.workers.len() as u64) < self.limits.workers_max
+    }
+
+    pub(super) fn add_worker(&mut self, id: &WorkerId) {
+        self.workers.push(Worker {
+            id: id.clone(),
+            labels: BTreeMap::new(),
+            session: None,
+            over: None,
+            draining: false,
+            seen: self.clock,
+            seen_at: self.wall,
+            concurrency: None,
+            is_stopped: false,
+        });
+    }
+
+    pub(super) fn announce(&mut self, announced: &Announcement) -> CommandReply {
+        let (clock, wall, keeps) = (self.clock, self.wall, self.follows(Rule::ConcurrencyStays));
+        let fits = 2 * (self.workers.len() as u64 + 1) <= self.limits.workers_max
+            || self.ignores(Rule::AnnouncementsLeaveSpace) && self.can_add_workers();
+        if fits && self.worker_mut(&announced.worker).is_none() {
+            self.add_worker(&announced.worker);
+        }
+        if let Some(worker) = self.worker_mut(&announced.worker) {
+            (worker.is_stopped, worker.seen, worker.seen_at) = (announced.is_stopped, clock, wall);
+            if announced.concurrency.is_some() || !keeps {
+                worker.concurrency = announced.concurrency;
+            }
+        }
+        CommandReply::Announced
     }
 
     pub(super) fn worker_mut(&mut self, id: &WorkerId) -> Option<&mut Worker> {
@@ -64,22 +96,17 @@ impl Model {
 
     pub(super) fn note_grants_to(&mut self, claim: &Claim) {
         let (clock, wall, has_room) = (self.clock, self.wall, self.can_add_workers());
+        let returns = self.follows(Rule::GrantsEndStops);
         if let Some(worker) = self.worker_mut(&claim.worker) {
-            if worker.labels != claim.labels || clock >= worker.seen + 10_000 {
+            let was_stopped = returns && std::mem::take(&mut worker.is_stopped);
+            if was_stopped || worker.labels != claim.labels || clock >= worker.seen + 10_000 {
                 worker.labels.clone_from(&claim.labels);
                 worker.seen = clock;
                 worker.seen_at = wall;
             }
         } else if has_room {
-            self.workers.push(Worker {
-                id: claim.worker.clone(),
-                labels: claim.labels.clone(),
-                session: None,
-                over: None,
-                draining: false,
-                seen: clock,
-                seen_at: wall,
-            });
+            self.add_worker(&claim.worker);
+            self.worker_mut(&claim.worker).unwrap().labels.clone_from(&claim.labels);
         } else {
             self.encounter("granted without a record");
         }
@@ -108,15 +135,7 @@ impl Model {
                     retry_after_ms: first.saturating_sub(clock).max(1),
                 });
             }
-            self.workers.push(Worker {
-                id: id.clone(),
-                labels: BTreeMap::new(),
-                session: None,
-                over: None,
-                draining: false,
-                seen: clock,
-                seen_at: wall,
-            });
+            self.add_worker(id);
         }
         let is_named = |at: &usize| self.has_name(&self.workers[*at].id, id, Rule::DrainByName);
         let named: Vec<usize> = (0..self.workers.len()).filter(is_named).collect();

@@ -27,6 +27,8 @@ const HELD_MAX: usize = 1000;
 const READ_BYTES: usize = 8 << 20;
 /// The longest progress in a brief list, bytes.
 const BRIEF_PROGRESS_BYTES: usize = 1 << 10;
+/// The part of a payload that a preview shows, bytes.
+const PREVIEW_BYTES: u32 = 256;
 /// The fields of a progress in which `queue worker` stores the output of a running command.
 const OUTPUT_FIELDS: [&str; 2] = ["log", "output"];
 
@@ -90,7 +92,7 @@ pub(crate) fn listed(
 ) -> (Vec<(JobNumber, JobAtTime)>, Option<JobNumber>) {
     let mut page = state.list(filter, after, limit);
     if form.brief {
-        page.items.iter_mut().for_each(shorten);
+        page.items.iter_mut().for_each(|view| shorten(view, form));
     }
     let found = page.items.len();
     let seen = |view: JobView| (view.number, (JobOrTombstone::Job(Box::new(view)), state.wall()));
@@ -99,17 +101,27 @@ pub(crate) fn listed(
     (jobs, next)
 }
 
-/// Removes the payload, the result and the earlier attempts of a job. So no file is read for its payload.
-fn shorten(view: &mut JobView) {
-    view.payload.bytes = bytes::Bytes::from_static(b"null").into();
+/// Removes the result and the earlier attempts of a job, and the part of its payload that the list doesn't show.
+fn shorten(view: &mut JobView, form: ListForm) {
+    // One more byte tells whether a preview is complete.
+    view.payload.bytes.truncate(if form.preview { PREVIEW_BYTES + 1 } else { 0 });
     view.result = None;
     view.attempts.drain(..view.attempts.len().saturating_sub(1));
 }
 
 /// Converts a job of a brief list for the wire.
-pub(crate) fn brief(seen: JobAtTime) -> Job {
+pub(crate) fn brief(mut seen: JobAtTime) -> Job {
+    let null = bytes::Bytes::from_static(b"null").into();
+    let start = payload_of(&mut seen).map(|payload| std::mem::replace(payload, null));
+    let payload_preview = start.and_then(|start| preview(start.here()?));
     let job = job(seen);
-    Job { payload: None, progress: job.progress.and_then(brief_progress), ..job }
+    Job { payload: None, payload_preview, progress: job.progress.and_then(brief_progress), ..job }
+}
+
+/// The whole characters at the start of a payload, and `…` if it goes on. `None` without any bytes.
+fn preview(start: &[u8]) -> Option<String> {
+    let text = start[..start.len().min(PREVIEW_BYTES as usize)].utf8_chunks().next()?.valid();
+    Some(format!("{text}{}", if text.len() < start.len() { "…" } else { "" }))
 }
 
 /// A progress without a command's output. `None` if nothing is left, or too much.
@@ -305,6 +317,8 @@ fn worker_shown(
         down: view.is_down,
         draining: view.is_draining,
         held: view.held,
+        concurrency: view.concurrency,
+        stopped: view.is_stopped && waiting.is_none() && view.held == 0,
         waiting: waiting.is_some(),
         queues: waiting.map(|poller| poller.queues.clone()).unwrap_or_default(),
         capacity: poller.map(|poller| capacity(&poller.capacity)).unwrap_or_default(),
@@ -322,6 +336,8 @@ fn newcomer(poller: &PollingWorker, now: WallMs) -> Worker {
         down: false,
         draining: false,
         held: 0,
+        concurrency: None,
+        stopped: false,
         waiting: true,
         queues: poller.queues.clone(),
         capacity: capacity(&poller.capacity),
@@ -401,6 +417,7 @@ pub(crate) fn whole(view: JobView, now: WallMs) -> Job {
         dead_letter_of: view.dead_letter_of,
         // A damaged payload without a good copy is left out.
         payload: view.payload.bytes.here().map(json),
+        payload_preview: None,
         priority: Some(view.priority),
         attempt: Some(view.attempts_used),
         max_attempts: Some(view.max_attempts),
@@ -444,6 +461,7 @@ fn left_over(view: TombstoneView) -> Job {
         queue: None,
         work_type: None,
         payload: None,
+        payload_preview: None,
         priority: None,
         attempt: None,
         max_attempts: None,
@@ -520,5 +538,7 @@ fn attempt(view: AttemptView, run_max_ms: Option<u64>) -> Attempt {
         end: view.end,
         reason,
         error: limit.or(error),
+        waited_for: None,
+        slept: false,
     }
 }

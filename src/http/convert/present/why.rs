@@ -54,7 +54,7 @@ pub(crate) fn reasons(
     if able.is_empty() && !asking.is_empty() {
         reasons.push(no_fit(&waits.needs, &asking));
     } else if reasons.is_empty() {
-        reasons.push(of_workers(waits, &able));
+        reasons.push(of_workers(waits, &able, pollers));
     }
     reasons.extend(waits.dead_letter_of.iter().map(|from| {
         let text = format!(
@@ -264,7 +264,7 @@ fn no_fit(needs: &Needs, asking: &[&PollingWorker]) -> Reason {
 }
 
 /// Says that the queue would grant the job at once, but no worker asks for it.
-fn of_workers(waits: &WaitExplanation, able: &[&PollingWorker]) -> Reason {
+fn of_workers(waits: &WaitExplanation, able: &[&PollingWorker], all: &[PollingWorker]) -> Reason {
     let (queue, work_type) = (&waits.queue, &waits.work_type);
     if able.iter().any(|poller| poller.is_waiting) {
         return reason(WhyCode::Next, "a waiting worker gets it now".to_owned());
@@ -281,10 +281,18 @@ fn of_workers(waits: &WaitExplanation, able: &[&PollingWorker]) -> Reason {
     } else {
         format!("last asked: {}", named.join(", "))
     };
-    let private =
-        if waits.is_private { "; the queue is private, so workers must name it" } else { "" };
+    let takes_other_types = |it: &PollingWorker| {
+        it.is_waiting && are_asked_for((&it.queues, &[]), (queue, work_type), waits.is_private)
+    };
+    let advice = if all.iter().any(takes_other_types) {
+        "; the idle workers take only other types, so start a worker that has this task"
+    } else if waits.is_private {
+        "; the queue is private, so workers must name it"
+    } else {
+        ""
+    };
     let text = format!(
-        "no worker is waiting for jobs of queue {queue} and type {work_type} ({named}){private}"
+        "no worker is waiting for jobs of queue {queue} and type {work_type} ({named}){advice}"
     );
     reason(WhyCode::NobodyAsks, text)
 }

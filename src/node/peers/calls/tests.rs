@@ -190,6 +190,7 @@ fn outcome(result: Result<CommandReply, Rejection>) -> Outcome {
             | CommandReply::AddedTo { .. }
             | CommandReply::LeaseSet
             | CommandReply::ShortageSet
+            | CommandReply::Announced
             | CommandReply::Saved { .. }
             | CommandReply::ErrorSaved { .. }
             | CommandReply::Waited { .. }

@@ -9,7 +9,7 @@ use crate::{
         parts::Node,
         peers::{LowMemory, Stage, VoterDiskAndClock},
         routing::LeaderChange,
-        state::{ArchiveStatus, QueueActivity, QueueAttemptFailureStreak},
+        state::{ArchiveStatus, MissingTask, QueueActivity, QueueAttemptFailureStreak},
     },
     queue::{DeadLettersView, JobId, QueueName, ScheduleName, State, WallMs},
 };
@@ -64,6 +64,8 @@ pub(super) struct Observations {
     pub(super) dead_letters: Option<DeadLettersView>,
     /// The queues whose attempts keep failing.
     pub(super) failing: Vec<(QueueName, QueueAttemptFailureStreak)>,
+    /// The queues whose workers lack a task.
+    pub(super) missing_tasks: Vec<(QueueName, MissingTask)>,
     /// The schedules that are late, with the longest delay first.
     pub(super) late: Vec<LateSchedule>,
     /// The archive of finished jobs.
@@ -145,6 +147,7 @@ impl Observations {
         let mut voters: Vec<_> = status.voters.iter().map(voter).collect();
         voters.sort_by(|one, other| one.label.cmp(&other.label));
         let failing = shared.observers.failures().runs().clone().into_iter().collect();
+        let missing_tasks = shared.observers.failures().missing_tasks.by_queue();
         let here = WallMs(node.agreed_wall_ms());
         let (now, dead_letters, late) = shared.replica.look(|machine| {
             let state = machine.state();
@@ -177,6 +180,7 @@ impl Observations {
             queues: node.queues.work(),
             dead_letters: Some(dead_letters),
             failing,
+            missing_tasks,
             archive: node.archive.status(),
             unrepaired: node.payloads.store().unrepaired(UNREPAIRED_NAMED),
             late,

@@ -11,7 +11,7 @@ use super::{
 use crate::{
     node::{
         basics::RemedyCommand,
-        state::{QueueActivity, QueueAttemptFailureStreak},
+        state::{MissingTask, QueueActivity, QueueAttemptFailureStreak},
     },
     queue::{DeadLettersView, QueueName, WallMs},
 };
@@ -30,8 +30,15 @@ const NAMED_MAX: usize = 5;
 
 pub(super) fn troubles(seen: &Observations) -> Vec<Problem> {
     let letters = [letters_dropped(seen), dead_letters(seen)].concat();
-    [failing(seen), unattended(seen), super::queue_settings::troubles(seen), late(seen), letters]
-        .concat()
+    [
+        failing(seen),
+        missing_tasks(seen),
+        unattended(seen),
+        super::queue_settings::troubles(seen),
+        late(seen),
+        letters,
+    ]
+    .concat()
 }
 
 /// The oldest failed jobs are being deleted, or soon will be, because there are too many.
@@ -148,12 +155,34 @@ fn unattended(seen: &Observations) -> Vec<Problem> {
             format!(
                 "No worker takes jobs from queue {name}: {jobs} {verb}, the oldest for {oldest}."
             ),
-            format!("Start a worker with {}, or check `queue workers`.", worker_for(name)),
+            format!(
+                "Start your application's worker for this queue, or {} if its jobs are for a command. If `queue workers` lists one, \
+                 check that it has the jobs' tasks.",
+                worker_for(name)
+            ),
         )
     };
     let rest = |jobs: String, queues: String| format!("No worker takes {jobs} in {queues} either.");
     let jobs = queues.iter().skip(NAMED_MAX).map(|(_, queue)| queue.pending).sum();
     named(ProblemCode::QueueUnattended, &queues, problem, times, jobs, rest)
+}
+
+/// Queues whose workers keep releasing jobs, for example after a task was renamed.
+fn missing_tasks(seen: &Observations) -> Vec<Problem> {
+    let lasting = seen.missing_tasks.iter().filter(|(_, task)| task.is_lasting(seen.now));
+    let problem = |(queue, MissingTask { work_type, since, at, .. }): &(QueueName, MissingTask)| {
+        let list = RemedyCommand::new("list").option("--queue", queue).option("--type", work_type);
+        Problem::new(
+            ProblemCode::QueueUnattended,
+            Severity::Warning,
+            queue.as_str(),
+            &format!("Workers lack the task {work_type}"),
+            format!("Workers keep releasing jobs of queue {queue}, because they have no task {work_type}."),
+            format!("Deploy a worker that has the task under this name, or cancel its jobs. {list} shows them."),
+        )
+        .dated(Some(*since), Some(*at))
+    };
+    lasting.take(NAMED_MAX).map(problem).collect()
 }
 
 fn worker_for(queue: &QueueName) -> RemedyCommand {

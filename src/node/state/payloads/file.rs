@@ -141,12 +141,18 @@ impl PayloadFile {
 
     /// Reads one of its payloads. Fails with `InvalidData` if the bytes are wrong or gone.
     pub(super) fn read(&self, payload: &StoredPayload) -> io::Result<Bytes> {
-        let mut bytes = vec![0; payload.len as usize];
-        match read_exact_at(&*self.file, &mut bytes, self.offset_of(payload)?) {
-            Ok(()) if payload.is_of(&bytes) => Ok(bytes.into()),
+        match self.read_unchecked(payload) {
+            Ok(bytes) if payload.is_of(&bytes) => Ok(bytes),
             Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => Err(error),
             _ => Err(io::Error::new(io::ErrorKind::InvalidData, "a payload is damaged")),
         }
+    }
+
+    /// Reads a payload without checking its hash, so it may be a truncated one.
+    pub(super) fn read_unchecked(&self, payload: &StoredPayload) -> io::Result<Bytes> {
+        let mut bytes = vec![0; payload.len as usize];
+        read_exact_at(&*self.file, &mut bytes, self.offset_of(payload)?)?;
+        Ok(bytes.into())
     }
 
     fn offset_of(&self, payload: &StoredPayload) -> io::Result<u64> {

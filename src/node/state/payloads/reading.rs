@@ -119,6 +119,30 @@ impl PayloadStore {
         Ok(damaged)
     }
 
+    /// Loads truncated payloads, which can't be checked. Those that can't be read stay as they are.
+    pub(crate) async fn fill_truncated(self: &Arc<Self>, mut payloads: Vec<&mut PayloadBytes>) {
+        payloads.retain(|payload| payload.stored().is_some_and(|it| !it.is_lost()));
+        let stored: Vec<_> = payloads.iter().filter_map(|it| it.stored().copied()).collect();
+        if stored.is_empty() {
+            return;
+        }
+        let read =
+            move |store: &Self| Ok(stored.iter().map(|it| store.read_truncated(it)).collect());
+        let read: Vec<_> = self.on_thread(read).await.unwrap_or_default();
+        for (payload, bytes) in payloads.into_iter().zip(read) {
+            if let Some(bytes) = bytes {
+                *payload = bytes.into();
+            }
+        }
+    }
+
+    fn read_truncated(&self, payload: &StoredPayload) -> Option<Bytes> {
+        if let Some(bytes) = self.recent().get(payload.rev) {
+            return bytes.get(..payload.len as usize).map(Bytes::copy_from_slice);
+        }
+        self.files().iter().rfind(|file| file.has(payload))?.read_unchecked(payload).ok()
+    }
+
     fn read_each(&self, payloads: &[StoredPayload]) -> Vec<io::Result<Bytes>> {
         payloads.iter().map(|payload| self.read(payload)).collect()
     }

@@ -62,6 +62,8 @@ fn worker_is_listed_with_its_labels_from_its_first_grant() {
         is_draining: false,
         held: 1,
         seen_at: bench.stamp.wall,
+        concurrency: None,
+        is_stopped: false,
     };
     assert_eq!(bench.state.worker(&worker("w1")), Some(view));
 
