@@ -15,7 +15,7 @@ const QUEUES = {
     job(n) {
       const shop = pick(SHOPS);
       const payload = { url: `https://hooks.${shop}.example/orders`, event: "order.paid", order: n, total: between(900, 48_000) / 100 };
-      return { work_id: `hook-${n}`, work_type: "deliver", share: shop, tags: { shop }, backoff: { initial_ms: 1_000 }, payload };
+      return { work_id: `hook-${n}`, work_type: "deliver_webhook", share: shop, tags: { shop }, backoff: { initial_ms: 1_000 }, payload };
     },
     async work({ tags, payload }) {
       await sleep(between(40, 500));
@@ -27,7 +27,7 @@ const QUEUES = {
     everyMs: 400,
     job: (n) => ({
       work_id: `mail-${n}`,
-      work_type: pick(["receipt", "welcome"]),
+      work_type: pick(["send_receipt", "send_welcome"]),
       max_attempts: 1,
       payload: { to: `${pick(NAMES)}${n}@example.org` },
     }),
@@ -40,7 +40,7 @@ const QUEUES = {
     everyMs: 3_000,
     job: (n) => ({
       work_id: `invoice-${n}`,
-      work_type: "pdf",
+      work_type: "render_invoice",
       max_attempts: 1,
       payload: { customer: n, vat_id: n % 12 ? `EU${n}` : null },
     }),
@@ -116,5 +116,6 @@ export async function startCompany(cluster) {
       await sleep(between(0, 2 * everyMs));
     });
   }
+  for (const { node_id, slots } of WORKERS) await cluster.post("/work/announce", { node_id, concurrency: slots });
   for (const { slots, ...claim } of WORKERS) for (let slot = 0; slot < slots; slot += 1) repeat(() => workOnce(cluster, claim));
 }

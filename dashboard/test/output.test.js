@@ -19,6 +19,7 @@ async function claim(work_id) {
   const isStored = async (item) => (await cluster.post("/work/logs", { items: [item] })).items[0].status === "stored";
   return {
     write: (offset, text) => until("a piece is stored", () => isStored({ work_id, token, offset, text })),
+    release: () => cluster.post("/work/release", { work_id, token }),
     fail: () => cluster.post("/work/fail", { work_id, token, retry_in_ms: 0 }),
   };
 }
@@ -35,10 +36,15 @@ test("output is live, has a tab for each attempt, and stays text", async (t) => 
   assert.match(await panel.locator("pre").textContent(), /^<script>.*\n… .* missing …after a gap\n$/);
   assert.equal(await panel.locator("script, img").count(), 0);
   await first.fail();
-  await (await claim("live")).write(0, "second attempt\n");
+  const second = await claim("live");
+  await second.write(0, "second attempt\n");
   await see(panel, "second attempt");
   await press(panel, /^Attempt 1/);
   await see(panel, "after a gap");
+  await second.release();
+  await (await claim("live")).write(0, "resumed\n");
+  await press(panel, /^Run 2 \d\d:/);
+  await see(panel, "second attempt");
 });
 
 test("of 16 MB the page shows the end, and the download has all", async (t) => {

@@ -116,3 +116,14 @@ test("the overview warns that a cluster is open", async (t) => {
   await see(page, "This cluster is open to everyone who reaches it");
   await page.unrouteAll({ behavior: "wait" });
 });
+
+test("jobs and errors are listed by a server without previews and task names", async (t) => {
+  const page = await openPage(t, browser);
+  // Such a server responds with 400, which `openPage` would report.
+  await page.route(/preview=/, (route) => route.fulfill({ status: 422, json: { code: "invalid_argument" } }));
+  await changeAnswer(page, "/work/errors", ({ errors }) => ({ errors: errors.map((group) => ({ ...group, work_types: undefined })) }));
+  await visit(page, "overview");
+  await visit(page, "jobs");
+  await see(page, "mail-1");
+  await page.unrouteAll({ behavior: "wait" });
+});

@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { button, fill, launchChromium, openPage, press, see } from "./support/browser.js";
 import { startCluster } from "./support/cluster.js";
+import { MARKUP } from "./support/hostile.js";
 
 const HOSTILE = "-<img/src=x/onerror=alert(1)>".padEnd(256, "w");
 
@@ -18,8 +19,8 @@ const saved = (id) => cluster.get(`/work/saved/${id}`);
 const assertFits = async (page) => assert.ok(await page.evaluate("document.documentElement.scrollWidth <= innerWidth"));
 
 /** Adds and claims a job. Returns a function that makes a call with its token. */
-async function hold(work_id) {
-  await cluster.post("/work/add", { work_id, queue: work_id, payload: {} });
+async function hold(work_id, fields) {
+  await cluster.post("/work/add", { work_id, queue: work_id, payload: {}, ...fields });
   return claim(work_id);
 }
 
@@ -126,4 +127,79 @@ test("a failed workflow shows which steps a retry runs again", async (t) => {
   const rows = (await open(t, "jobs/saga")).getByRole("region", { name: "Failed steps" }).getByRole("listitem");
   await see(rows.filter({ hasText: "ship" }), "replays this error");
   await see(rows.filter({ hasText: "refund" }), "runs this step again");
+});
+
+test("a job shows its task, arguments and steps, and their markup stays text", async (t) => {
+  const payload = { django_task: "shop.tasks.buy", args: [3], kwargs: { note: MARKUP, rest: "x".repeat(9_000) } };
+  const call = await hold("buy", { work_type: "shop.tasks.buy", payload });
+  await call("save", { step: HOSTILE, workflow: true, value: { [MARKUP]: MARKUP } });
+  await failStep(call, "ship", { message: MARKUP });
+  await call("wait", { name: "packing", sleep: true, timeout_ms: "1h" });
+  // Without the policy, which would hide a mistake of the page.
+  const page = await open(t, "jobs?queue=buy", { bypassCSP: true });
+  const seeAsText = async (scope, text) => {
+    await see(scope, text);
+    assert.equal(await page.locator("body script, img").count(), 0);
+  };
+  const title = `shop.tasks.buy(3, note="${MARKUP}", rest="xx`;
+  await seeAsText(page, title);
+  await page.getByRole("link", { name: "shop.tasks.buy" }).click();
+  await seeAsText(page.locator("h1"), title);
+  await see(page.getByRole("region", { name: "Payload" }), "[3]");
+  const timeline = page.getByRole("list", { name: "Timeline" });
+  await see(timeline, /packing\s*sleep/);
+  for (const [step, name] of [
+    [/^-<img/, /^Value of/],
+    ["ship", /^Error of/],
+  ]) {
+    await press(timeline, step);
+    await seeAsText(page.getByRole("region", { name }), MARKUP);
+  }
+});
+
+test("a sleep is no attempt, and an earlier error is no outcome", async (t) => {
+  let call = await hold("late");
+  await call("fail", { error: "builtins.OSError: busy\ntraceback", retry_in_ms: 0 });
+  call = await claim("late");
+  await call("wait", { name: "nap", sleep: true, timeout_ms: "1h" });
+  const page = await open(t, "jobs?queue=late");
+  await see(page.getByRole("cell"), "waiting at “nap”");
+  await cluster.post("/work/signal", { work_id: "late", name: "nap" });
+  call = await claim("late");
+  await call("complete");
+  await page.goto(`${cluster.page}#/jobs/late`);
+  await see(page, "after 2 attempts");
+  await see(page.getByRole("list", { name: "Timeline" }), "nap");
+  assert.equal(await page.locator(".error-text").count(), 0);
+  await page.getByText("OSError: busy", { exact: true }).click();
+  await see(page, "traceback");
+});
+
+test("retries, failed tasks, stopped workers and earlier events are listed", async (t) => {
+  for (const [id, body] of [
+    ["again", { retry_in_ms: "1h" }],
+    ["over", { retry: false }],
+  ]) {
+    const call = await hold(id, { work_type: "charge" });
+    await call("fail", { error: "declined", ...body });
+  }
+  await cluster.post("/work/add", { work_id: "later", work_type: "charge", delay_ms: "1h" });
+  await cluster.post("/work/announce", { node_id: "w1", concurrency: 8 });
+  await cluster.post("/work/announce", { node_id: "old", stopped: true });
+  const page = await open(t, "workers");
+  await see(page, "concurrency 8");
+  await see(page.getByRole("region", { name: "Stopped" }), "old");
+  for (const [place, text] of [
+    ["overview", "charge declined"],
+    ["events", "charge again failed and will be retried"],
+    ["jobs?work_type=charge", "3 matching"],
+  ]) {
+    await page.goto(`${cluster.page}#/${place}`);
+    await see(page, text);
+  }
+  await page.getByRole("link", { name: "Retrying 1" }).click();
+  await press(page, "Cancel…");
+  await press(page, "Cancel 1 job");
+  await see(page, "No matching job awaits a retry");
+  assert.equal((await cluster.get("/work/get/later")).state, "scheduled");
 });

@@ -5,7 +5,7 @@ import { DURATIONS, NOT_DURATIONS } from "./support/durations.js";
 import { importSource } from "./support/source.js";
 
 process.env.TZ = "America/New_York";
-const source = await importSource("api/json", "text/filter", "text/format", "text/leader", "text/outline", "text/parse");
+const source = await importSource("api/json", "text/call", "text/filter", "text/format", "text/leader", "text/outline", "text/parse");
 const { ExactNumber, firstLine, looksLikeCondition, outline, parseConditions, parseDuration } = source;
 const { parseWholeNumber, pretty, problemOf, time } = source;
 const NOW = 1_800_000_000_000;
@@ -112,4 +112,24 @@ test("a change of the leader names its cause", () => {
   const said = (cause) => source.describeChange({ leader_id: "n2", cause, gap_ms: 46 }, "n1");
   assert.equal(said("crash"), "n1 crashed. n2 took over after 46 ms.");
   assert.equal(said("hang"), "n1 stopped responding. n2 took over after 46 ms.");
+});
+
+test("a payload reads as arguments, wherever it is cut", () => {
+  const read = (payload_preview) => source.argumentsOf({ payload_preview });
+  const django = '{"django_task": "shop.pay", "args": [[3], "a"], "kwargs": {"tip": {"n": 1.0}}, "priority": 0}';
+  for (const [json, text] of [
+    [django, '[3], "a", tip={n: 1.0}'],
+    [String.raw`{"to":"Zo\u00eb \"}\\u00eb","id":9007199254740993}`, String.raw`to="Zoë \"}\\u00eb", id=9007199254740993`],
+    ['{"a":1,"b":["lon…', 'a=1, b=["lon…"]'],
+    ['{"a":1,"lon…', "a=1, …"],
+    ["[1,2]", "[1, 2]"],
+    ['"text"', '"text"'],
+    ["{}", ""],
+  ])
+    assert.equal(read(json), text);
+  for (let end = 0; end < django.length; end++) {
+    const text = read(`${django.slice(0, end)}…`);
+    if (end > django.indexOf("}}") + 1) assert.equal(text, read(django));
+    else assert.match(text, /^[^…_]*…[^…]*$/);
+  }
 });

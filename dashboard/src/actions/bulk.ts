@@ -26,6 +26,8 @@ export function matching(query: URLSearchParams, count: number | undefined): Tar
     where: filterOf(query),
     title: count === undefined ? "all matching jobs" : plural(count, "job"),
     command: (...words) => {
+      // The command line lacks this condition, and would affect more jobs without it.
+      if (query.has("retrying")) return "";
       const hasCondition = [...query.keys()].some((key) => key !== "state");
       // `queue discard` takes only failed jobs, and has no `--state`. The commands require a condition besides the state.
       const conditions = new URLSearchParams([...query].filter(([key]) => key !== "state" || words[0] !== "discard"));

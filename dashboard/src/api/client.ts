@@ -7,7 +7,7 @@ import type { ApiError, Calls, Code } from "./types.gen";
 export type CallName = keyof Calls;
 
 /** The answers of these calls have payloads that the page shows or edits. */
-const WITH_PAYLOADS: CallName[] = ["GET /work/get/{work_id}", "GET /schedules/{name}"];
+const WITH_PAYLOADS: CallName[] = ["GET /work/get/{work_id}", "GET /work/saved/{work_id}", "GET /schedules/{name}"];
 
 /** A proxy may serve several clusters below different paths, and none may get the token of another. */
 const TOKEN_ITEM = `token ${location.pathname}`;

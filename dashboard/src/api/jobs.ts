@@ -4,6 +4,8 @@ import type { Calls, Job, JobFilter, JobState } from "./types.gen";
 export const WAITING: JobState[] = ["scheduled", "blocked", "pending"];
 export const HELD: JobState[] = ["claimed", "running"];
 export const ENDED: JobState[] = ["completed", "failed", "cancelled", "expired"];
+/** The states in which a job can await a retry. */
+export const RETRYING: JobState[] = ["scheduled", "pending"];
 /** The states in which a moved dead letter can return to its source queue. */
 export const CAN_MOVE_BACK: JobState[] = [...WAITING, "failed", "expired"];
 
@@ -42,7 +44,12 @@ export function filterOf(query: URLSearchParams): JobFilter {
       .map(splitPair)
       .map(([key, value = ""]) => [key, value]),
   );
-  return { ...Object.fromEntries(others), state: statesOf(query), ...(query.has("tag") && { tags }) };
+  return {
+    ...Object.fromEntries(others),
+    state: statesOf(query),
+    ...(query.has("tag") && { tags }),
+    ...(query.has("retrying") && { retrying: true }),
+  };
 }
 
 /** Returns a job's progress from 0 to 1, if it has the form `{percent: 40}` or `{rows: 4, of: 10}`. */

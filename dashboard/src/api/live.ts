@@ -47,7 +47,12 @@ export function useLive<Name extends Extract<CallName, `GET ${string}`>>(
 ) {
   const key = JSON.stringify([name, parameters]);
   const query: Query = queries.get(key) ?? {
-    load: (consistency) => call(name, consistency === "latest" ? { ...parameters, consistency: undefined } : parameters),
+    load: (consistency) =>
+      call(name, consistency === "latest" ? { ...parameters, consistency: undefined } : parameters).catch((error: CallError) => {
+        // During an upgrade, a load balancer may choose a server that has no previews.
+        if (error.code !== "invalid_argument" || !("preview" in parameters)) throw error;
+        return call(name, { ...parameters, preview: undefined, brief: true });
+      }),
     data: signal(),
     error: signal(),
     options,

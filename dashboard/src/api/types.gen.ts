@@ -71,7 +71,9 @@ export type Attempt = {
   error?: string;
   node_id: WorkerId;
   reason?: string;
+  slept?: boolean;
   token: Token;
+  waited_for?: StepName;
 };
 
 export type AttemptEnd = "completed" | "failed" | "released" | "expired" | "worker_down" | "cancelled";
@@ -225,6 +227,7 @@ export type ErrorGroup = {
   last_at_ms: number;
   queues: Record<string, number>;
   work_id: JobId;
+  work_types: Record<string, number>;
 };
 
 export type ErrorGroupId = string;
@@ -305,6 +308,7 @@ export type GetResponse = {
   needs?: Record<string, Need>;
   node_id?: WorkerId;
   payload?: unknown;
+  payload_preview?: string;
   priority?: number;
   progress?: unknown;
   queue?: QueueName;
@@ -348,6 +352,7 @@ export type Job = {
   needs?: Record<string, Need>;
   node_id?: WorkerId;
   payload?: unknown;
+  payload_preview?: string;
   priority?: number;
   progress?: unknown;
   queue?: QueueName;
@@ -393,6 +398,7 @@ export type JobFilter = {
   node_id?: WorkerId;
   paused?: boolean;
   queue?: QueueName;
+  retrying?: boolean;
   share?: ShareName;
   state?: Array<JobState>;
   tags?: Record<string, string>;
@@ -725,6 +731,29 @@ export type RetryResponse = {
 
 export type Rev = number;
 
+export type SavedError = {
+  attempt: number;
+  final: boolean;
+  message: string;
+  retry_in_ms?: number;
+  type: string;
+};
+
+export type SavedResponse = {
+  backlog_interval_ms?: number;
+  checkpoint: unknown;
+  errors?: Record<string, SavedError>;
+  number: number;
+  order?: Array<Array<string>>;
+  read_only?: boolean;
+  restarts?: number;
+  rev: Rev;
+  step_attempts?: number;
+  steps: Record<string, unknown>;
+  waits: Record<string, SavedWait>;
+  work_id: JobId;
+};
+
 export type SavedSummary = {
   checkpoint: unknown;
   checkpoint_at_ms: number | null;
@@ -736,6 +765,12 @@ export type SavedSummary = {
   unread_messages?: Array<UnreadMessage>;
   waiting_for: (StepName | null);
   waits: Array<WaitSummary>;
+};
+
+export type SavedWait = {
+  read: boolean;
+  status: WaitStatus;
+  value: unknown;
 };
 
 export type Schedule = {
@@ -1009,6 +1044,7 @@ export type WorkType = string;
 
 export type Worker = {
   capacity?: Record<string, Has>;
+  concurrency?: number;
   down?: boolean;
   draining: boolean;
   held: number;
@@ -1018,6 +1054,7 @@ export type Worker = {
   node_id: WorkerId;
   queues?: Array<QueueName>;
   session: number | null;
+  stopped?: boolean;
   waiting?: boolean;
 };
 
@@ -1032,6 +1069,7 @@ export type WorkerOperated = {
 
 export type WorkerResponse = {
   capacity?: Record<string, Has>;
+  concurrency?: number;
   down?: boolean;
   draining: boolean;
   held: number;
@@ -1042,6 +1080,7 @@ export type WorkerResponse = {
   queues?: Array<QueueName>;
   rev: Rev;
   session: number | null;
+  stopped?: boolean;
   waiting?: boolean;
 };
 
@@ -1305,6 +1344,7 @@ export interface Calls {
       limit?: number;
       consistency?: Freshness;
       by?: CountBy;
+      retrying?: boolean;
     };
     body: undefined;
     answer: CountResponse;
@@ -1368,6 +1408,8 @@ export interface Calls {
       consistency?: Freshness;
       order?: ListOrder;
       brief?: boolean;
+      preview?: boolean;
+      retrying?: boolean;
     };
     body: undefined;
     answer: ListResponse;
@@ -1387,6 +1429,16 @@ export interface Calls {
     };
     body: RetryRequest;
     answer: RetryResponse;
+  };
+  "GET /work/saved/{work_id}": {
+    parameters: {
+      work_id: JobId;
+      token?: Token;
+      name?: StepName;
+      workflow?: boolean;
+    };
+    body: undefined;
+    answer: SavedResponse;
   };
   "POST /work/signal": {
     parameters: {
@@ -1474,6 +1526,7 @@ export const SCOPES: Record<keyof Calls, Scope[]> = {
   "GET /work/list": ["read"],
   "GET /work/logs/{work_id}": ["read"],
   "POST /work/retry": ["work","manage"],
+  "GET /work/saved/{work_id}": ["read","claim"],
   "POST /work/signal": ["work","manage"],
   "GET /work/why/{work_id}": ["read"],
   "GET /workers": ["read"],

@@ -3,12 +3,14 @@ import { useSignal } from "@preact/signals";
 import { useEvents } from "../api/events";
 import { knownWorker } from "../api/jobs";
 import { STALE, useLive } from "../api/live";
+import { useRecentEvents } from "../api/recent-events";
 import { isAllowed } from "../api/status";
 import type { AuditedCall, Event, EventType } from "../api/types.gen";
 import { chosen, href, setParameter } from "../router";
 import { callerOf, describeCall, detailsOf, isRefused } from "../text/audit";
+import { taskOf } from "../text/call";
 import { describeChange } from "../text/leader";
-import { Empty, ErrorBox, Header, Switch } from "../ui/layout";
+import { Empty, ErrorBox, Header, Panel, Switch } from "../ui/layout";
 import { Time } from "../ui/text";
 
 const CLUSTER_TYPES = "leader_elected,host_*";
@@ -55,14 +57,35 @@ export function EventsPage() {
         )}
         <Switch label="Events to show" options={views} value={view} onChange={(next) => setParameter("show", next)} />
       </Header>
-      {types ? <Stream types={hasAudit && view === "notable" ? `${types},audit` : types} isPaused={isPaused.value} /> : <Audit />}
+      {types ? (
+        <Stream key={view} types={hasAudit && view === "notable" ? `${types},audit` : types} isPaused={isPaused.value} />
+      ) : (
+        <Audit />
+      )}
     </>
   );
 }
 
 function Stream({ types, isPaused }: { types: string; isPaused: boolean }) {
   const { events, isConnected } = useEvents(types, { isPaused });
-  if (!events.length) return <Empty title={isPaused ? "Frozen." : isConnected ? "Listening. New events appear here." : "Connecting…"} />;
+  const earlier = useRecentEvents(types).filter(({ at_ms }) => at_ms < (events.at(-1)?.at_ms ?? Infinity));
+  return (
+    <>
+      {events.length ? (
+        <EventList events={events} />
+      ) : (
+        <Empty title={isPaused ? "Frozen." : isConnected ? "Listening. New events appear here." : "Connecting…"} />
+      )}
+      {earlier.length > 0 && (
+        <Panel title="Earlier" note="Only the last event of each job and host.">
+          <EventList events={earlier} />
+        </Panel>
+      )}
+    </>
+  );
+}
+
+function EventList({ events }: { events: Event[] }) {
   return (
     <ol class="events">
       {events.map((event) =>
@@ -90,7 +113,8 @@ function EventRow({ event }: { event: Event }) {
   );
 }
 
-function Sentence({ event: { type, work_id, node_id, kind, leader_id = "", cause = "", gap_ms = 0, missed, reason } }: { event: Event }) {
+function Sentence({ event }: { event: Event }) {
+  const { type, work_id, node_id, kind, leader_id = "", cause = "", gap_ms = 0, missed, reason } = event;
   if (type === "leader_elected") return <>{describeChange({ leader_id, cause, gap_ms })}</>;
   if (type === "gap")
     return (
@@ -108,7 +132,7 @@ function Sentence({ event: { type, work_id, node_id, kind, leader_id = "", cause
   return (
     <>
       <a href={href("jobs", work_id)}>
-        <b>{work_id}</b>
+        <b>{taskOf(event) ?? work_id}</b> {taskOf(event) && <span class="remark wide">{work_id}</span>}
       </a>{" "}
       {text}{" "}
       {knownWorker(node_id) && (

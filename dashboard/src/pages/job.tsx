@@ -4,16 +4,18 @@ import { editJob, jobAction, moveJobBack, runJobNow, sendSignal, startJobOver, w
 import { CAN_MOVE_BACK, ENDED, fractionOf, HELD, knownWorker, WAITING } from "../api/jobs";
 import { pretty } from "../api/json";
 import { STALE, useLive } from "../api/live";
-import type { Attempt, AttemptEnd, Job, WaitSummary } from "../api/types.gen";
+import type { Attempt, Job, WaitSummary } from "../api/types.gen";
 import { groupQuery, useErrorGroups } from "../parts/error-groups";
+import { JobName } from "../parts/job-name";
 import { Output } from "../parts/output";
 import { Saved, Topics } from "../parts/saved";
 import { Timeline } from "../parts/timeline";
 import { href } from "../router";
 import { command } from "../text/command";
-import { capitalize, duration, firstLine, number, percent, plural } from "../text/format";
+import { capitalize, duration, firstLine, number, percent, plural, withoutBuiltins } from "../text/format";
+import { currentError, outcomeOf, toneOf } from "../text/outcome";
 import { ActionButton } from "../ui/action-button";
-import { Bar, Empty, ErrorBox, Fact, Header, Panel } from "../ui/layout";
+import { Bar, Disclosure, Empty, ErrorBox, Fact, Header, Panel } from "../ui/layout";
 import { StateIcon, StateLabel } from "../ui/state";
 import { Command, CopyButton, LongKey, Reasons, Time } from "../ui/text";
 import { Value } from "../ui/value";
@@ -47,14 +49,22 @@ export function JobPage({ name: id }: { name: string }) {
   }
   const { state, attempts, depends_min, dead_letter_of, saved } = job;
   const wait = saved?.waits.find(({ name }) => name === saved.waiting_for);
+  const problem = currentError(job);
   return (
     <>
       <Header
-        subtitle={wait ? <Waiting wait={wait} /> : <Summary job={job} />}
+        subtitle={
+          <>
+            <span class="id">
+              {id} <CopyButton text={id} label="Copy the id" />
+            </span>{" "}
+            {wait ? <Waiting wait={wait} /> : <Summary job={job} />}
+          </>
+        }
         parent="jobs"
         title={
           <>
-            <StateIcon state={state} /> <span class="id">{id}</span> <CopyButton text={id} label="Copy the id" />
+            <StateIcon state={state} /> <JobName job={job} />
           </>
         }
       >
@@ -72,17 +82,16 @@ export function JobPage({ name: id }: { name: string }) {
           <Reasons reasons={why.reasons} />
         </p>
       )}
-      <Timeline job={job} wait={wait} />
-      {job.error && (
-        <pre class="error-text" tabIndex={0}>
-          {job.error}
-        </pre>
+      <Timeline key={id} job={job} saved={saved} wait={wait} />
+      {state === "completed" && attempts.some(({ waited_for }) => waited_for) && (
+        <p class="remark">Saved steps are deleted when a job completes.</p>
       )}
+      {problem && <ErrorText error={problem} />}
       {state === "failed" && job.error_group && <SameError groupId={job.error_group} />}
       <div class="with-aside">
         <div>
           <Progress job={job} />
-          {saved && <Saved saved={saved} state={state} />}
+          {saved && <Saved job={job} saved={saved} />}
           <ValuePanel title="Result" value={job.result} />
           <ValuePanel title="Payload" value={job.payload} />
           <RelatedJobs title="Depends on" note={depends_min ? `${depends_min} must complete` : undefined} jobs={job.dependencies} />
@@ -109,13 +118,20 @@ export function JobPage({ name: id }: { name: string }) {
   );
 }
 
-function Summary({ job: { state, attempts, ended_at_ms, added_at_ms, run_at_ms } }: { job: Job }) {
+const ErrorText = ({ error }: { error: string }) => (
+  <pre class="error-text" tabIndex={0}>
+    {withoutBuiltins(error)}
+  </pre>
+);
+
+function Summary({ job }: { job: Job }) {
+  const { state, attempt = 0, attempts, ended_at_ms, added_at_ms, run_at_ms } = job;
   const last = attempts.at(-1);
   if (ENDED.includes(state))
     return (
       <>
         {capitalize(state)} <Time at={ended_at_ms} />
-        {last && `, after ${plural(attempts.length, "attempt")}`}.
+        {attempt > 0 && `, after ${plural(attempt, "attempt")}`}.
       </>
     );
   if (HELD.includes(state) && last)
@@ -127,7 +143,7 @@ function Summary({ job: { state, attempts, ended_at_ms, added_at_ms, run_at_ms }
   if (state === "scheduled")
     return (
       <>
-        Scheduled for <Time at={run_at_ms} as="minutes" />, <Time at={run_at_ms} />.
+        {currentError(job) ? "Retrying at" : "Scheduled for"} <Time at={run_at_ms} as="minutes" />, <Time at={run_at_ms} />.
       </>
     );
   return (
@@ -218,15 +234,6 @@ function RelatedJobs({ title, note, jobs }: { title: string; note?: string; jobs
   );
 }
 
-const OUTCOMES: Record<AttemptEnd, string> = {
-  completed: "completed",
-  failed: "failed",
-  released: "released by the worker",
-  expired: "the lease expired",
-  worker_down: "the worker went down",
-  cancelled: "cancelled",
-};
-
 function Attempts({ attempts }: { attempts: Attempt[] }) {
   return (
     <table class="rows attempts">
@@ -240,22 +247,31 @@ function Attempts({ attempts }: { attempts: Attempt[] }) {
         </tr>
       </thead>
       <tbody>
-        {attempts.toReversed().map(({ token, attempt, node_id, claimed_at_ms, ended_at_ms, end, error, reason }) => (
-          <tr key={token}>
-            <td>{attempt}</td>
-            <td class="wide">
-              {knownWorker(node_id) ? <a href={href("workers", node_id)}>{node_id}</a> : <span class="soft">not recorded</span>}
-            </td>
-            <td class="wide">
-              <Time at={claimed_at_ms} as="seconds" />
-            </td>
-            <td class="n">{ended_at_ms === undefined ? "–" : duration(ended_at_ms - claimed_at_ms)}</td>
-            <td class={!end ? "busy" : end === "completed" ? "good" : end === "released" ? "soft" : "bad"}>
-              {error ? <span class="error-line">{firstLine(error)}</span> : end ? OUTCOMES[end] : "running"}
-              {reason && `: ${reason}`}
-            </td>
-          </tr>
-        ))}
+        {attempts.toReversed().map((it) => {
+          const { token, attempt, node_id, claimed_at_ms, ended_at_ms, error } = it;
+          const line = error && <span class="error-line">{firstLine(error)}</span>;
+          return (
+            <tr key={token}>
+              <td>{attempt}</td>
+              <td class="wide">
+                {knownWorker(node_id) ? <a href={href("workers", node_id)}>{node_id}</a> : <span class="soft">not recorded</span>}
+              </td>
+              <td class="wide">
+                <Time at={claimed_at_ms} as="seconds" />
+              </td>
+              <td class="n">{ended_at_ms === undefined ? "–" : duration(ended_at_ms - claimed_at_ms)}</td>
+              <td class={toneOf(it)}>
+                {error && firstLine(error) !== error ? (
+                  <Disclosure summary={line}>
+                    <ErrorText error={error} />
+                  </Disclosure>
+                ) : (
+                  line || outcomeOf(it)
+                )}
+              </td>
+            </tr>
+          );
+        })}
       </tbody>
     </table>
   );
@@ -280,7 +296,13 @@ function Details({ job }: { job: Job }) {
           </a>
         )}
       </Fact>
-      <Fact name="Type">{job.work_type}</Fact>
+      <Fact name="Type">
+        {job.work_type && (
+          <a class="link" href={href("jobs", "", { work_type: job.work_type })}>
+            {job.work_type}
+          </a>
+        )}
+      </Fact>
       <Fact name="Priority">{job.priority}</Fact>
       <Fact name="Worker">
         {knownWorker(node_id) && (

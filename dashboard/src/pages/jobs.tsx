@@ -11,6 +11,7 @@ import {
   HELD,
   knownWorker,
   parametersOf,
+  RETRYING,
   statesOf,
   sumOf,
   WAITING,
@@ -20,22 +21,29 @@ import { STALE, useLive } from "../api/live";
 import { isAllowed, status } from "../api/status";
 import type { Job, JobState } from "../api/types.gen";
 import { FilterBar } from "../parts/filter-bar";
+import { JobName } from "../parts/job-name";
 import { STATE_GROUPS } from "../parts/totals";
 import { href, route, withParameter } from "../router";
+import { taskOf } from "../text/call";
 import { command, filterFlags } from "../text/command";
 import { problemOf } from "../text/filter";
 import { firstLine, number, percent, plural } from "../text/format";
+import { currentError } from "../text/outcome";
 import { ActionButton } from "../ui/action-button";
 import { Empty, ErrorBox, Header } from "../ui/layout";
 import { StateIcon } from "../ui/state";
 import { Command, Time } from "../ui/text";
 
 const PAGE_SIZE = 50;
-/** Failed jobs come first, so that their tab is in sight on a phone. */
-const TABS = [
+/** Failures come first, so that their tabs are in sight on a phone. */
+const TABS: { title: string; states: JobState[]; retrying?: "true" }[] = [
   { title: "All", states: [] },
-  ...STATE_GROUPS.toSorted((one, other) => Number(other.title === "Failed") - Number(one.title === "Failed")),
+  { title: "Failed", states: ["failed"] },
+  { title: "Retrying", states: RETRYING, retrying: "true" },
+  ...STATE_GROUPS.filter(({ title }) => title !== "Failed"),
 ];
+/** Counting retries reads all waiting jobs. With more than this many, only the open tab does so. */
+const RETRY_COUNT_MAX = 50_000;
 const ALL_STATES = [...WAITING, ...HELD, ...ENDED];
 
 /** Counts the matching jobs in each state. Counting reads all jobs, so the status is used where it has the numbers. */
@@ -58,14 +66,18 @@ export function JobsPage() {
   const typed = useSignal("");
   /** The selected jobs. The list stands still while there are any, so that rows don't move under the pointer. */
   const [selection, setSelection] = useState<Job[]>([]);
-  const parameters = { ...parametersOf(query), limit: PAGE_SIZE, after, order: "newest", brief: true, ...STALE } as const;
+  const parameters = { ...parametersOf(query), limit: PAGE_SIZE, after, order: "newest", preview: true, ...STALE } as const;
   const { data, error } = useLive("GET /work/list", parameters, { everyMs: selection.length ? Infinity : 4_000, isEnabled: !problem });
   useEffect(() => setSelection([]), [String(route.value.query)]);
   // An action reloads the list, and ends the selection of the jobs that it changed.
   useEffect(() => setSelection((old) => old.filter((job) => data?.items.some((other) => isSame(job, other)))), [data]);
-  const counts = useCounts(query, !problem);
+  const counts = useCounts(withParameter(query, "retrying"), !problem);
+  const isRetrying = query.has("retrying");
+  const isCheap = sumOf(status.value?.work.by_status ?? {}, RETRYING) <= RETRY_COUNT_MAX;
+  const retries = useCounts(withParameter(query, "retrying", "true"), !problem && (isRetrying || isCheap));
+  const countOf = (states: JobState[], among?: Counts) => among && sumOf(among, states.length ? states : ALL_STATES);
   const states = statesOf(query);
-  const total = counts && sumOf(counts, states.length ? states : ALL_STATES);
+  const total = countOf(states, isRetrying ? retries : counts);
   const jobs = data?.items ?? [];
   return (
     <>
@@ -75,15 +87,22 @@ export function JobsPage() {
       <div class="job-list">
         <FilterBar query={query} text={typed} groupExample={firstLine(jobs[0]?.error ?? "")} />
         <nav class="tabs" aria-label="States">
-          {TABS.map((tab) => (
-            <a
-              key={tab.title}
-              href={href("jobs", "", withParameter(query, "state", tab.states.join() || undefined))}
-              aria-current={tab.states.join() === states.join()}
-            >
-              {tab.title} {counts && <b>{number(sumOf(counts, tab.states.length ? tab.states : ALL_STATES))}</b>}
-            </a>
-          ))}
+          {TABS.map((tab) => {
+            const count = countOf(tab.states, tab.retrying ? retries : counts);
+            return (
+              <a
+                key={tab.title}
+                href={href(
+                  "jobs",
+                  "",
+                  withParameter(withParameter(query, "state", tab.states.join() || undefined), "retrying", tab.retrying),
+                )}
+                aria-current={tab.retrying ? isRetrying : !isRetrying && tab.states.join() === states.join()}
+              >
+                {tab.title} {count !== undefined && <b>{number(count)}</b>}
+              </a>
+            );
+          })}
         </nav>
         <ErrorBox error={problem ? new Error(`${problem} Remove it to see jobs.`) : error} />
         {data && !jobs.length && !data.next && <NoJobs query={query} />}
@@ -167,24 +186,16 @@ function JobTable({ jobs, selection, onSelect }: { jobs: Job[]; selection: Job[]
             </td>
           )}
           <th class="job">Job</th>
-          <th class="wide short">Queue</th>
-          <th class="wide short">Type</th>
-          <th class="wide">Error or worker</th>
+          <th class="wide">Status</th>
           <th class="n">When</th>
         </tr>
       </thead>
       <tbody>
         {jobs.map((job) => {
-          const { work_id, state, queue, error, attempt = 0, node_id } = job;
+          const { work_id, state, queue, attempt = 0 } = job;
           const others = selection.filter((other) => other.work_id !== work_id);
           const isSelected = others.length < selection.length;
-          const fraction = HELD.includes(state) ? fractionOf(job.progress) : undefined;
-          const detail =
-            error && state !== "completed" ? (
-              <span class="error-line">{firstLine(error)}</span>
-            ) : (
-              knownWorker(node_id) && `${node_id}${fraction === undefined ? "" : `, ${percent(fraction)}`}`
-            );
+          const detail = detailOf(job);
           return (
             <tr key={work_id} class={isSelected ? "selected" : undefined}>
               {canSelect && (
@@ -198,23 +209,15 @@ function JobTable({ jobs, selection, onSelect }: { jobs: Job[]; selection: Job[]
                 </td>
               )}
               <th scope="row">
-                <StateIcon state={state} />{" "}
-                <a class="row-link" href={href("jobs", work_id)}>
-                  {work_id}
-                </a>{" "}
-                {attempt > 1 && (
-                  <span class="remark" title={plural(attempt, "attempt")}>
-                    ×{attempt}
-                  </span>
-                )}
-                <p class="narrow remark">
+                <StateIcon state={state} /> <JobName job={job} link="row-link" />
+                <p class="remark">
                   {queue}
-                  {detail && <> · {detail}</>}
+                  {attempt > (currentError(job) ? 0 : 1) && ` · ${plural(attempt, "attempt")}`}
+                  {taskOf(job) && <span class="wide"> · {work_id}</span>}
                 </p>
+                {detail && <p class="narrow remark">{detail}</p>}
               </th>
-              <td class="wide">{queue}</td>
-              <td class="wide soft">{job.work_type}</td>
-              <td class="wide soft">{detail}</td>
+              <td class="wide soft">{detail || state}</td>
               <td class="n soft">
                 {hasNoDeadline(job) ? (
                   "no deadline"
@@ -230,7 +233,20 @@ function JobTable({ jobs, selection, onSelect }: { jobs: Job[]; selection: Job[]
   );
 }
 
+/** The job's error, its worker, or what it waits for. */
+function detailOf(job: Job) {
+  const { state, node_id, waiting_for, attempts, progress } = job;
+  const error = currentError(job);
+  if (error) return <span class="error-line">{firstLine(error)}</span>;
+  if (waiting_for) return `waiting at “${waiting_for}”`;
+  const reason = attempts.at(-1)?.reason;
+  if (reason && WAITING.includes(state)) return <span class="warn">released: {reason}</span>;
+  const fraction = fractionOf(progress);
+  return knownWorker(node_id) && `on ${node_id}${fraction === undefined ? "" : `, ${percent(fraction)}`}`;
+}
+
 function NoJobs({ query }: { query: URLSearchParams }) {
+  if (query.has("retrying")) return <Empty title="No matching job awaits a retry." />;
   if (!query.size)
     return (
       <Empty title="No jobs yet.">

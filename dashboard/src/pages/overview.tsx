@@ -47,7 +47,7 @@ export function Overview({ status }: { status: NodeStatus }) {
         {others
           .filter((trouble) => !isAboutFailedJobs(trouble))
           .map((trouble) => (
-            <TroubleItem key={trouble.code + trouble.subject} trouble={trouble} />
+            <TroubleItem key={trouble.code + trouble.subject + trouble.mend} trouble={trouble} />
           ))}
         <OpenWarning />
       </div>

@@ -7,15 +7,16 @@ import { STALE, useLive } from "../api/live";
 import type { Job, Queue } from "../api/types.gen";
 import { ErrorGroups } from "../parts/error-groups";
 import { LimitedShares } from "../parts/limited-shares";
+import { NoWorkers } from "../parts/no-workers";
 import { RunningJobs, useRunningJobs } from "../parts/running-jobs";
 import { Throughput, useHistory } from "../parts/throughput";
 import { Totals } from "../parts/totals";
+import { TroubleItem, troublesOfWorkers } from "../parts/troubles";
 import { href } from "../router";
-import { command } from "../text/command";
 import { plural } from "../text/format";
 import { ActionButton } from "../ui/action-button";
 import { Empty, ErrorBox, Fact, Header, Panel } from "../ui/layout";
-import { Command, Reasons } from "../ui/text";
+import { Reasons } from "../ui/text";
 
 export function QueuePage({ name }: { name: string }) {
   const { data: queue, error } = useLive("GET /queues/{name}", { name, ...STALE });
@@ -45,6 +46,9 @@ export function QueuePage({ name }: { name: string }) {
         <ActionButton action={toggleQueue(name, queue)} />
         {queue.jobs > 0 && <ActionButton action={purgeQueue(queue)} />}
       </Header>
+      {troublesOfWorkers(name).map((trouble) => (
+        <TroubleItem key={trouble.mend} trouble={trouble} />
+      ))}
       {why?.work_id && isWaiting && (
         <p class="callout">
           <b>
@@ -100,12 +104,7 @@ function QueueWorkers({ name, running }: { name: string; running: Job[] }) {
   if (!data) return null;
   const busy = new Set(running.map(({ node_id }) => node_id));
   const workers = data.workers.filter(({ node_id, queues, waiting }) => busy.has(node_id) || (queues ? queues.includes(name) : waiting));
-  if (!workers.length)
-    return (
-      <Empty title="No worker is asking for jobs of this queue.">
-        <Command text={command("worker", name, "--", "COMMAND")} />
-      </Empty>
-    );
+  if (!workers.length) return <NoWorkers title="No worker is asking for jobs of this queue." queue={name} />;
   return (
     <ul class="list pairs">
       {workers.slice(0, 20).map(({ node_id, draining, down }) => (

@@ -5,12 +5,13 @@ import { HELD } from "../api/jobs";
 import { STALE, useLive } from "../api/live";
 import type { Job, Worker } from "../api/types.gen";
 import { ErrorGroups, useErrorGroups } from "../parts/error-groups";
+import { NoWorkers } from "../parts/no-workers";
 import { RunningJobs, useRunningJobs } from "../parts/running-jobs";
 import { href } from "../router";
 import { elapsed, number, plural } from "../text/format";
 import { ActionButton } from "../ui/action-button";
 import { Bar, Empty, ErrorBox, Fact, Header, Panel } from "../ui/layout";
-import { Command, Time } from "../ui/text";
+import { Time } from "../ui/text";
 
 const WORKERS_MAX = 200;
 const JOBS_PER_WORKER = 4;
@@ -22,25 +23,37 @@ const POLLING = { everyMs: 4_000, changesWith: "time" } as const;
 const isLong = ({ attempts }: Job) => now() - (attempts.at(-1)?.claimed_at_ms ?? 0) > LONG_JOB_MS;
 
 export function WorkersPage() {
-  const { data, error } = useLive("GET /workers", { limit: WORKERS_MAX, ...STALE }, POLLING);
+  const { data, error } = useLive("GET /workers", { limit: 1_000, ...STALE }, POLLING);
   const jobsByWorker = Map.groupBy(useRunningJobs({}, 500), ({ node_id }) => node_id);
+  const { live = [], stopped = [] } = Object.groupBy(data?.workers ?? [], (worker) => (worker.stopped ? "stopped" : "live"));
   return (
     <>
       <Header title="Workers" />
       <ErrorBox error={error} />
-      {data?.workers.length === 0 && (
-        <Empty title="No worker has asked for jobs in the last hour.">
-          <Command text="queue worker mail -- COMMAND" />
-        </Empty>
-      )}
+      {data && !live.length && !data.next && <NoWorkers title="No worker is running." />}
       <ul>
-        {data?.workers.map((worker) => (
+        {live.slice(0, WORKERS_MAX).map((worker) => (
           <WorkerRow key={worker.node_id} worker={worker} jobs={jobsByWorker.get(worker.node_id) ?? []} />
         ))}
       </ul>
-      {data?.next && (
+      {stopped.length > 0 && (
+        <Panel title="Stopped" note="These workers shut down cleanly in the last hour.">
+          <ul class="list pairs soft">
+            {stopped
+              .sort((one, other) => other.last_seen_at_ms - one.last_seen_at_ms)
+              .slice(0, WORKERS_MAX)
+              .map(({ node_id, last_seen_at_ms }) => (
+                <li key={node_id}>
+                  <a href={href("workers", node_id)}>{node_id}</a>
+                  <Time at={last_seen_at_ms} />
+                </li>
+              ))}
+          </ul>
+        </Panel>
+      )}
+      {(data?.next || Math.max(live.length, stopped.length) > WORKERS_MAX) && (
         <p class="soft">
-          These are the first {WORKERS_MAX} by name. <code>queue workers</code> lists all.
+          There are more workers. <code>queue workers</code> lists all.
         </p>
       )}
     </>
@@ -60,7 +73,7 @@ function WorkerRow({ worker, jobs }: { worker: Worker; jobs: Job[] }) {
       </div>
       <div>
         <p class="soft">
-          <WorkerState worker={worker} /> · seen <Time at={worker.last_seen_at_ms} />
+          <WorkerSummary worker={worker} />
         </p>
         <RunningJobs jobs={jobs.filter(isLong).slice(0, JOBS_PER_WORKER)} beside="queue" />
         {held > JOBS_PER_WORKER && (
@@ -74,7 +87,15 @@ function WorkerRow({ worker, jobs }: { worker: Worker; jobs: Job[] }) {
   );
 }
 
-function WorkerState({ worker: { held, waiting, draining, down, queues, last_seen_ms_ago } }: { worker: Worker }) {
+const WorkerSummary = ({ worker }: { worker: Worker }) => (
+  <>
+    <WorkerState worker={worker} />
+    {worker.concurrency && ` · concurrency ${number(worker.concurrency)}`} · seen <Time at={worker.last_seen_at_ms} />
+  </>
+);
+
+function WorkerState({ worker: { held, waiting, draining, down, stopped, queues, last_seen_ms_ago } }: { worker: Worker }) {
+  if (stopped) return <>Stopped</>;
   if (down) return <span class="bad">Down</span>;
   if (draining) return <span class="warn">{held ? `Draining, ${plural(held, "job")} left` : "Drained, safe to stop"}</span>;
   if (held) return <span class="busy">Running {plural(held, "job")}</span>;
@@ -112,15 +133,7 @@ export function WorkerPage({ name: node_id }: { name: string }) {
   const properties = Object.entries({ ...worker.labels, ...worker.capacity });
   return (
     <>
-      <Header
-        subtitle={
-          <>
-            <WorkerState worker={worker} /> · seen <Time at={worker.last_seen_at_ms} />
-          </>
-        }
-        title={node_id}
-        parent="workers"
-      >
+      <Header subtitle={<WorkerSummary worker={worker} />} title={node_id} parent="workers">
         <ActionButton action={toggleWorker(node_id, worker)} />
       </Header>
       {properties.length > 0 && (

@@ -4,6 +4,7 @@ import { STALE, useLive } from "../api/live";
 import { failedCount } from "../api/status";
 import type { ErrorGroup } from "../api/types.gen";
 import { href } from "../router";
+import { taskOf } from "../text/call";
 import { firstLine, number } from "../text/format";
 import { ActionButton } from "../ui/action-button";
 import { ErrorBox } from "../ui/layout";
@@ -52,6 +53,9 @@ function Group({ group, conditions }: { group: ErrorGroup; conditions: Condition
   const { count, example, work_id, first_at_ms, last_at_ms } = group;
   const query = groupQuery(group, conditions);
   const queues = conditions.queue ? [] : Object.keys(group.queues ?? {});
+  const tasks = Object.entries(group.work_types ?? {})
+    .sort(([, one], [, other]) => other - one)
+    .flatMap(([work_type]) => taskOf({ work_type }) ?? []);
   return (
     <li>
       <a class="error-count" href={href("jobs", "", query)}>
@@ -59,6 +63,12 @@ function Group({ group, conditions }: { group: ErrorGroup; conditions: Condition
       </a>
       <div>
         <a class="error-line" href={href("jobs", "", query)}>
+          {tasks.length > 0 && (
+            <b class="tasks">
+              {tasks.slice(0, 2).join(", ")}
+              {tasks.length > 2 && ", …"}{" "}
+            </b>
+          )}
           {firstLine(example) || "No error message"}
         </a>
         <p class="soft">

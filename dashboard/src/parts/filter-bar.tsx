@@ -31,7 +31,7 @@ export function FilterBar({ query, text, groupExample }: Props) {
   const problem = useSignal("");
   const isOpen = useSignal(false);
   const active = useSignal(-1);
-  const chips = [...query].filter(([key]) => key !== "state");
+  const chips = [...query].filter(([key, value]) => key !== "state" && `${key}=${value}` !== "retrying=true");
 
   function describe([key, value]: [string, string]) {
     const name = CONDITIONS.find((condition) => condition.key === key)?.word ?? key;

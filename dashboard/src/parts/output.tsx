@@ -6,7 +6,7 @@ import { partsOf, readWhole, textOf, type LogAttempt, type LogPage, type LogPart
 import { bytes } from "../text/format";
 import { download } from "../ui/download";
 import { ErrorBox, Panel } from "../ui/layout";
-import { CopyButton } from "../ui/text";
+import { CopyButton, Time } from "../ui/text";
 
 const POLL_MS = 1_000;
 /** How much of the end of an attempt's output the page shows. Laying out more would block it. */
@@ -26,6 +26,8 @@ export function Output({ id, version, fallback }: OutputProps) {
   const { page, token, error } = useOutput(id, version, chosen.value, isAtEnd);
   const attempts = page?.attempts.filter((attempt) => attempt.bytes > 0 || attempt.live) ?? [];
   const attempt = attempts.find((it) => it.token === token);
+  // After a sleep, a release or a manual retry, the number of an attempt repeats.
+  const hasResumed = new Set(attempts.map((it) => it.attempt)).size < attempts.length;
   const hasOutput = page && attempt && attempts.some((it) => it.bytes > 0);
   const parts: LogPart[] = hasOutput ? partsOf(page) : fallback ? [{ offset: 0, text: fallback, isGap: false }] : [];
   const element = useRef<HTMLPreElement>(null);
@@ -64,8 +66,14 @@ export function Output({ id, version, fallback }: OutputProps) {
         <div class="tabs log-tabs" role="group" aria-label="Attempts with output">
           {attempts.toReversed().map((it) => (
             <button key={it.token} type="button" aria-current={it === attempt} onClick={() => choose(it)}>
-              Attempt {it.attempt} <b>{it.end?.replaceAll("_", " ") ?? (it.live && "running")}</b>
-              {attempts.some((other) => other !== it && other.attempt === it.attempt) && ` (token ${it.token})`}
+              {hasResumed ? `Run ${page.attempts.indexOf(it) + 1}` : `Attempt ${it.attempt}`}{" "}
+              <b>
+                {it.end === "released" ? (
+                  <Time at={it.claimed_at_ms} as="seconds" />
+                ) : (
+                  (it.end?.replaceAll("_", " ") ?? (it.live && "running"))
+                )}
+              </b>
             </button>
           ))}
         </div>

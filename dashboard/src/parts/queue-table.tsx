@@ -11,6 +11,7 @@ import { Sparkline } from "../ui/chart";
 import { Empty } from "../ui/layout";
 import { Command, Message } from "../ui/text";
 import { seriesOf, type History } from "./throughput";
+import { troublesOfWorkers } from "./troubles";
 
 /** A queue whose oldest job has waited this long is slow. */
 const SLOW_MS = 30_000;
@@ -56,6 +57,7 @@ export function QueueTable({ rows, history, hasButtons }: { rows: QueueRow[]; hi
       <tbody>
         {rows.map((row, index) => {
           const series = seriesOf(history, row.queue);
+          const unattended = troublesOfWorkers(row.queue)[0];
           return (
             <tr key={row.queue}>
               <th scope="row">
@@ -64,6 +66,11 @@ export function QueueTable({ rows, history, hasButtons }: { rows: QueueRow[]; hi
                 </a>{" "}
                 {row.paused && <span class="badge">paused</span>}
                 {row.limits && <p class="remark">{row.limits}</p>}
+                {unattended && (
+                  <p class="remark">
+                    <span class="warn">{unattended.headline}</span>
+                  </p>
+                )}
                 {isSlow(row) && index < REASONS_MAX && <WaitReason name={row.queue} />}
               </th>
               <td class="wide">{series && <Sparkline series={series} />}</td>

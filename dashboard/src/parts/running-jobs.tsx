@@ -3,16 +3,16 @@ import { now } from "../api/clock";
 import { fractionOf, HELD } from "../api/jobs";
 import { STALE, useLive } from "../api/live";
 import type { Job } from "../api/types.gen";
-import { href } from "../router";
 import { elapsed, percent } from "../text/format";
 import { Bar } from "../ui/layout";
+import { JobName } from "./job-name";
 
 export function useRunningJobs(conditions: { queue?: string; node_id?: string }, limit: number): Job[] {
-  const parameters = { ...conditions, state: HELD, limit, brief: true, ...STALE };
+  const parameters = { ...conditions, state: HELD, limit, preview: true, ...STALE };
   return useLive("GET /work/list", parameters, { everyMs: 4_000, changesWith: "time" }).data?.items ?? [];
 }
 
-/** `beside` is the field that stands next to each job's id. */
+/** `beside` is the field that stands next to each job's name. */
 export function RunningJobs({ jobs, beside }: { jobs: Job[]; beside: "queue" | "node_id" }) {
   return (
     <ul class="list running">
@@ -21,7 +21,7 @@ export function RunningJobs({ jobs, beside }: { jobs: Job[]; beside: "queue" | "
         const fraction = fractionOf(job.progress);
         return (
           <li key={job.work_id}>
-            <a href={href("jobs", job.work_id)}>{job.work_id}</a>
+            <JobName job={job} link="" />
             {fraction !== undefined && (
               <>
                 <Bar fraction={fraction} />

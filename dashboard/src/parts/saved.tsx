@@ -3,27 +3,39 @@ import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import { ENDED } from "../api/jobs";
 import { pretty } from "../api/json";
-import type { FailedStep, JobState, SavedSummary, WaitSummary } from "../api/types.gen";
-import { bytes, elapsed, number, plural } from "../text/format";
-import { Panel } from "../ui/layout";
+import { useLive } from "../api/live";
+import type { Attempt, FailedStep, Job, JobState, SavedSummary, WaitSummary } from "../api/types.gen";
+import { bytes, duration, elapsed, number, plural } from "../text/format";
+import { Disclosure, ErrorBox, Panel } from "../ui/layout";
 import { CopyButton, LongKey, Time } from "../ui/text";
 import { Value } from "../ui/value";
 
 /** A job may have 1,000 steps. A list starts with this many of the newest. */
 const ROWS_AT_FIRST = 10;
 
-export function Saved({ saved, state }: { saved: SavedSummary; state: JobState }) {
-  const {
-    steps,
-    waits,
-    checkpoint,
-    checkpoint_at_ms,
-    waiting_for,
-    failed_steps = [],
-    unread_messages = [],
-    dropped_messages,
-    restarts,
-  } = saved;
+/** Returns the saved and failed steps in order. Only their ends are stored, so `ms` counts from the previous step or the claim. */
+export function stepsOf(attempts: Attempt[], saved?: SavedSummary) {
+  const failed = saved?.failed_steps?.map((step) => ({ ...step, error: `${step.type}: ${step.message}` })) ?? [];
+  const steps: { name: string; saved_at_ms: number; error?: string }[] = [...(saved?.steps ?? []), ...failed];
+  return steps
+    .sort((one, other) => one.saved_at_ms - other.saved_at_ms)
+    .map((step, index) => {
+      const attempt = attempts.find(
+        ({ claimed_at_ms, ended_at_ms = Infinity }) => claimed_at_ms <= step.saved_at_ms && step.saved_at_ms <= ended_at_ms,
+      );
+      const ms = attempt && step.saved_at_ms - Math.max(attempt.claimed_at_ms, steps[index - 1]?.saved_at_ms ?? 0);
+      return { ...step, token: attempt?.token, ms };
+    });
+}
+
+/** Loads and shows the value of a step. */
+export function SavedValue({ id, name }: { id: string; name: string }) {
+  const { data, error } = useLive("GET /work/saved/{work_id}", { work_id: id, name }, { changesWith: 0 });
+  return data ? <Value value={Object.values(data.steps)[0]} /> : <ErrorBox error={error} />;
+}
+
+export function Saved({ job: { work_id, state, attempts }, saved }: { job: Job; saved: SavedSummary }) {
+  const { waits, checkpoint, checkpoint_at_ms, waiting_for, failed_steps = [], unread_messages = [], dropped_messages, restarts } = saved;
   return (
     <>
       {!!dropped_messages && <p class="callout">The job dropped {plural(dropped_messages, "unread message")}.</p>}
@@ -47,10 +59,12 @@ export function Saved({ saved, state }: { saved: SavedSummary; state: JobState }
       />
       <Entries
         title="Steps"
-        entries={steps}
+        entries={stepsOf(attempts, saved).filter(({ error }) => !error)}
+        onRequest={({ name }) => <SavedValue id={work_id} name={name} />}
         detail={(step) => (
           <>
-            {bytes(step.bytes)}, <Time at={step.saved_at_ms} />
+            {step.ms !== undefined && `${duration(step.ms)}, `}
+            <Time at={step.saved_at_ms} />
           </>
         )}
       />
@@ -128,9 +142,11 @@ interface EntriesProps<Entry> {
   detail: (entry: Entry) => ComponentChildren;
   /** Paragraphs under the entry's name. */
   below?: (entry: Entry) => ComponentChildren;
+  /** What a click on the entry's name shows. */
+  onRequest?: (entry: Entry) => ComponentChildren;
 }
 
-function Entries<Entry extends { name: string }>({ title, entries, detail, below }: EntriesProps<Entry>) {
+function Entries<Entry extends { name: string }>({ title, entries, detail, below, onRequest }: EntriesProps<Entry>) {
   const [showsAll, setShowsAll] = useState(false);
   if (!entries.length) return null;
   const toggle = entries.length > ROWS_AT_FIRST && (
@@ -142,8 +158,12 @@ function Entries<Entry extends { name: string }>({ title, entries, detail, below
     <Panel title={title} side={toggle}>
       <ul class="list pairs saved">
         {entries.slice(showsAll ? 0 : -ROWS_AT_FIRST).map((entry, index) => (
-          <li key={`${index} ${entry.name}`}>
-            <LongKey text={entry.name} />
+          <li key={onRequest ? entry.name : index}>
+            {onRequest ? (
+              <Disclosure summary={<LongKey text={entry.name} />}>{onRequest(entry)}</Disclosure>
+            ) : (
+              <LongKey text={entry.name} />
+            )}
             <span class="soft">{detail(entry)}</span>
             {below?.(entry)}
           </li>

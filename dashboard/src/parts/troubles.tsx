@@ -6,6 +6,10 @@ import { href } from "../router";
 import { ActionButton } from "../ui/action-button";
 import { Message, Time } from "../ui/text";
 
+/** The reports that no worker takes a queue's jobs, or has their task. */
+export const troublesOfWorkers = (queue: string) =>
+  status.value?.troubles?.filter(({ code, subject }) => code === "queue_unattended" && subject === queue) ?? [];
+
 export function TroubleItem({ trouble }: { trouble: Trouble }) {
   return (
     <div class={`trouble ${trouble.severity}`}>
@@ -43,7 +47,7 @@ export function Remedy({ trouble }: { trouble: Trouble }) {
 }
 
 function Buttons({ trouble: { code, subject } }: { trouble: Trouble }) {
-  if (!subject) return null;
+  if (!subject || location.hash === href("queues", subject)) return null;
   if (code === "queue_unattended" || code === "queue_misconfigured")
     return (
       <a class="button" href={href("queues", subject)}>

@@ -17,7 +17,7 @@ export const CONDITIONS: Condition[] = [
   { key: "error", word: "error", help: "text in the error", isText: true },
   { key: "text", word: "payload", help: "text in the payload", isText: true },
   { key: "queue", word: "queue", help: "the queue" },
-  { key: "work_type", word: "type", help: "the job type" },
+  { key: "work_type", word: "type", help: "the task, or job type" },
   { key: "share", word: "share", help: "the share, such as a customer", isText: true },
   { key: "tag", word: "tag", help: "a tag, such as customer:7", isText: true },
   { key: "node_id", word: "worker", help: "the last worker" },
@@ -25,7 +25,7 @@ export const CONDITIONS: Condition[] = [
   { key: "added_before_ms", word: "older", help: "added longer ago than" },
   { key: "error_group", word: "group", help: "the error group" },
 ];
-const LINK_KEYS = [...CONDITIONS.map(({ key }) => key), "state", "ended_since_ms", "ended_before_ms"];
+const LINK_KEYS = [...CONDITIONS.map(({ key }) => key), "state", "retrying", "ended_since_ms", "ended_before_ms"];
 const NEXT_CONDITION = new RegExp(String.raw`\s(?=(?:${CONDITIONS.map(({ word }) => word).join("|")}):)`, "i");
 /** The end of the year 9999, after which `queue` reads no time. */
 const TIME_MAX_MS = Date.UTC(9999, 11, 30);
@@ -76,6 +76,7 @@ export function problemOf(query: URLSearchParams): string | undefined {
     if (!value) return `The filter “${key}” has no value.`;
     if (key.endsWith("_ms") && !isTime(value)) return `The filter “${key}” must be a time in ms since 1970.`;
     if (key === "tag" && !value.includes(":")) return `The filter “tag” must have a key and a value.`;
+    if (key === "retrying" && value !== "true") return `The filter “retrying” must be “true”.`;
     const name = key === "tag" ? `tag ${splitPair(value)[0]}` : key;
     if (key !== "state" && seen.has(name)) return `The filter “${name}” is there twice.`;
     seen.add(name);

@@ -22,8 +22,11 @@ export const shorten = (text: string, max: number) => (text.length > max ? `${te
 /** Leaves out the middle of a long key, because URLs and paths often differ only at their ends. */
 export const shortKey = (text: string) => text.replace(/^(.{60}).{10,}(.{30})$/su, "$1…$2");
 
+/** Django's errors begin with the full path of their class, such as `builtins.TypeError`. */
+export const withoutBuiltins = (error: string) => error.replace(/^builtins\./, "");
+
 /** The beginning of an error, for a row or a dialog. */
-export const firstLine = (text: string) => shorten(text.split("\n", 1)[0] ?? "", 300);
+export const firstLine = (text: string) => shorten(withoutBuiltins(text).split("\n", 1)[0] ?? "", 300);
 
 /** `120 ms`, `1.8 s`, `47 s`, `21 min`, `4 h`. */
 export function duration(ms: number): string {

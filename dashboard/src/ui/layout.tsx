@@ -1,5 +1,6 @@
 // The building blocks of a page.
 import type { ComponentChildren } from "preact";
+import { useState } from "preact/hooks";
 import { href, route, type Page } from "../router";
 import { capitalize } from "../text/format";
 
@@ -40,6 +41,17 @@ export function Panel({ title, note, side, children }: { title: string; note?: C
       </div>
       {children}
     </section>
+  );
+}
+
+/** Renders its content only while it is open. */
+export function Disclosure({ summary, children }: { summary: ComponentChildren } & Children) {
+  const [isOpen, setIsOpen] = useState(false);
+  return (
+    <details onToggle={({ currentTarget }) => setIsOpen(currentTarget.open)}>
+      <summary>{summary}</summary>
+      {isOpen && children}
+    </details>
   );
 }
 

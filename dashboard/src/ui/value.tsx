@@ -76,12 +76,14 @@ function Part({ node, onMore }: { node: Outline; onMore: (node: Outline) => void
   if (isList && rows.length === value.length && rows.every((row) => row.text !== undefined) && JSON.stringify(value).length < 80)
     return (
       <span class="value-list">
+        [
         {rows.map((row, index) => (
           <span key={index}>
             {index > 0 && ", "}
             <Part node={row} onMore={onMore} />
           </span>
         ))}
+        ]
       </span>
     );
   return (
