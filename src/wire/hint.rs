@@ -27,8 +27,23 @@ const LISTED_MAX: usize = 16;
 /// The longest name that is compared with the known names.
 const NAME_BYTES_MAX: usize = 32;
 
-/// Common short names that the rules below don't recognize.
-const SHORT_FOR: [(&str, &str); 2] = [("prio", "priority"), ("tag", "tags")];
+/// Short names and other queues' names that the rules below don't recognize.
+const SHORT_FOR: [(&str, &str); 4] = [
+    ("prio", "priority"),
+    ("tag", "tags"),
+    ("countdown", "delay_ms"),
+    ("maxretries", "max_attempts"),
+];
+/// Further names of Celery and BullMQ. Payloads use them too, so only errors mention them.
+const FOREIGN_NAMES: [(&[&str], &str); 7] = [
+    (&["eta"], "run_at_ms"),
+    (&["attempts", "retries", "retryfor"], "max_attempts"),
+    (&["id", "jobid", "taskid"], "work_id"),
+    (&["timeout", "timelimit", "softtimelimit"], "run_max_ms"),
+    (&["name", "task", "type"], "work_type"),
+    (&["args", "kwargs", "data"], "payload"),
+    (&["ttl"], "expires_in_ms"),
+];
 /// Fields that people write without `_ms` or with another unit. Excludes `timeout`, a common field of payloads.
 const IN_MS: [&str; 4] = ["delay_ms", "run_at_ms", "lease_ms", "expires_in_ms"];
 const UNITS: [&str; 10] =
@@ -97,7 +112,10 @@ pub(super) fn near_miss_without<T: JsonSchema + 'static>(
         |known: &&&str| name.len() > 2 && (known.starts_with(name) || name.starts_with(**known));
     let near = {
         let is_nearly = nearly(name);
-        fields.iter().find(|known| is_nearly(known))
+        let joined =
+            if name.len() <= NAME_BYTES_MAX { words(name).concat() } else { String::new() };
+        let ours = FOREIGN_NAMES.iter().find(|it| it.0.contains(&joined.as_str())).map(|it| it.1);
+        fields.iter().find(|known| is_nearly(known) || Some(**known) == ours)
     };
     if let Some(meant) = near.or_else(|| fields.iter().find(begins_alike)) {
         return ApiError::invalid(name, format!("is not a field of this call; `{meant}` is"));

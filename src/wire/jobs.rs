@@ -1,6 +1,6 @@
 //! `add`, `add_batch` and `cancel`.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -67,7 +67,7 @@ pub struct AddRequest {
     /// How long the job waits after a failed attempt. Default: 1 s, doubled each time, up to 5 min.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backoff: Option<Backoff>,
-    /// The job ends as `expired` if no worker claims it within this time. Default: never.
+    /// The job ends as `expired` if no worker claims it within this time after the add, including its delay. Default: never.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<DurationMs>", extend("minimum" = 1, "maximum" = DELAY_MS_MAX))]
     pub expires_in_ms: Option<u64>,
@@ -139,6 +139,20 @@ pub struct Backoff {
     /// The random part of the wait, from 0 to 1, with up to three decimals. Default: 0.1.
     #[schemars(range(min = 0, max = 1))]
     pub jitter: f64,
+}
+
+impl Backoff {
+    /// The first attempt that starts this long after the first failure, without jitter.
+    fn attempts_within(&self, duration: Duration) -> Option<u32> {
+        let seconds = |ms| Duration::from_millis(ms).as_secs_f64();
+        let (mut wait, mut left) = (seconds(self.initial_ms), duration.as_secs_f64());
+        (1..=queue::MAX_ATTEMPTS_MAX).find(|_| {
+            let is_reached = left <= 0.0;
+            left -= wait.min(seconds(self.max_ms));
+            wait *= self.factor;
+            is_reached
+        })
+    }
 }
 
 impl Default for Backoff {
@@ -247,6 +261,31 @@ impl AddRequest {
             on_duplicate: None,
             hint: None,
         })
+    }
+
+    /// Sets `max_attempts` and `backoff` so that the waits between the attempts add up to at least `duration`. If 1,000 attempts
+    /// aren't enough, the longest wait grows; a backoff that can't grow that far gets 1,000 attempts.
+    #[must_use]
+    pub fn retry_for(mut self, duration: Duration) -> Self {
+        let backoff = self.backoff.get_or_insert_default();
+        self.max_attempts = loop {
+            let attempts = backoff.attempts_within(duration);
+            if attempts.is_some() || backoff.max_ms > DELAY_MS_MAX / 2 {
+                break attempts.or(Some(queue::MAX_ATTEMPTS_MAX));
+            }
+            backoff.max_ms = backoff.max_ms.max(1) * 2;
+        };
+        self
+    }
+
+    /// The text of `hint`, and the hints that depend on the current time.
+    #[doc(hidden)]
+    pub fn hints_at(&self, now_ms: impl FnOnce() -> u64) -> Option<String> {
+        const EARLY_EXPIRY: &str = "The job expires before it is due, so it will never run: `expires_in_ms` counts from the enqueue, so add the delay to it.";
+        let delay_ms = || self.delay_ms.or_else(|| self.run_at_ms?.checked_sub(now_ms()));
+        let is_early = self.expires_in_ms.is_some_and(|ms| Some(ms) <= delay_ms());
+        let hints = self.hint.clone().into_iter().chain(is_early.then(|| EARLY_EXPIRY.to_owned()));
+        hints.reduce(|first, second| format!("{first} {second}"))
     }
 
     fn hints_on_times(&self) -> Vec<String> {

@@ -81,7 +81,7 @@ pub(super) async fn complete(mut call: Call) -> Result<Reply, Failure> {
         AndClaim::<CompleteRequest>::parse(&call.body_alone()?)?;
     call.server.rate_limits.wait_to_add(&call.caller, complete.then.iter().collect()).await?;
     let work_id = complete.work_id.clone();
-    let hints = complete.then.iter().map(JobHint::of).collect();
+    let hints = complete.then.iter().map(|it| call.hint_of(it)).collect();
     let command = call.complete(complete);
     end(&call, work_id, vec![command], next, hints).await
 }
@@ -128,7 +128,7 @@ pub(super) async fn complete_batch(mut call: Call) -> Result<Reply, Failure> {
     let hints: Vec<Vec<_>> = batch
         .items
         .iter()
-        .map(|item| item.iter().flat_map(|it| &it.then).map(JobHint::of).collect())
+        .map(|item| item.iter().flat_map(|it| &it.then).map(|it| call.hint_of(it)).collect())
         .collect();
     let items = batch.items.into_iter().map(|item| {
         let item = item?;

@@ -17,6 +17,7 @@ use crate::{
         answer::{ContentEncoding, Failure, Reply, SingleOrBatch, accepted, refusal},
         connection::{Activity, ConnectionAddresses},
         convert::{
+            JobHint,
             command::{self, JobToAdd},
             present::{self, OperationResult},
         },
@@ -185,6 +186,10 @@ impl Call {
             })?,
         };
         Ok(JobToAdd::new(id, job))
+    }
+
+    pub(crate) fn hint_of(&self, job: &AddRequest) -> JobHint {
+        JobHint::of(job, || self.server.handle.agreed_wall_ms())
     }
 
     fn fresh_job_id(&self) -> JobId {

@@ -14,6 +14,8 @@ fn a_field_that_is_nearly_a_known_one_gets_a_hint() {
         ("prioirty", "90", "priority"),
         ("Priority", "90", "priority"),
         ("prio", "90", "priority"),
+        ("countdown", "90", "delay_ms"),
+        ("maxRetries", "5", "max_attempts"),
         ("maxAttempts", "5", "max_attempts"),
         ("max-attempts", "5", "max_attempts"),
         ("maxattempts", "\"5\"", "max_attempts"),
@@ -182,4 +184,11 @@ fn times_that_are_not_what_they_look_like_get_a_hint() {
         let given = of_cron(expression).expect(expression);
         assert!(given.starts_with(hint), "{given}");
     }
+}
+
+#[test]
+fn an_error_translates_the_names_of_other_queues() {
+    let error = AddRequest::parse(br#"{"payload":1,"jobId":"a"}"#).unwrap_err();
+    assert!(error.error.contains("`work_id` is"), "{error:?}");
+    assert_eq!(hint(r#"{"jobId":"a"}"#), None);
 }
