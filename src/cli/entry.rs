@@ -12,6 +12,7 @@ use clap::{CommandFactory as _, Parser as _};
 use super::{
     args::{Cli, Command},
     help::SCRIPT_COMMANDS,
+    tips::with_tip,
 };
 use crate::{
     cli::{
@@ -38,7 +39,7 @@ pub fn main_over(platform: SystemInterfaces) -> ExitCode {
     let environment = ProcessEnvironment::of_this_process();
     let mut is_json = asks_for_json(&arguments);
     let is_workflow_call = || is_in_workflow(&environment) && may_be_script_command(&arguments);
-    let ended = match Cli::try_parse_from(&arguments) {
+    let ended = match Cli::try_parse_from(&arguments).map_err(|it| with_tip(it, &arguments)) {
         Ok(cli) => run(cli, &environment, platform, &mut is_json),
         Err(error) if error.use_stderr() && is_workflow_call() => {
             let text = secrets::masked(&error.to_string(), &environment, SecretMasking::Masked);

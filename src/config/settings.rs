@@ -307,7 +307,7 @@ const CLIENT: &[SettingDefinition] = &[
         key: "timeout",
         default: Is("10s"),
         kind: Text("DURATION", parse::text),
-        text: "Time limit of each call, not counting the time it waits for a job; 1ms to 24h.",
+        text: "Time limit of each call, not counting the time it waits for a job; 1ms to 24h. To time out a job, use --run-max.",
     },
     SettingDefinition {
         key: "access_token_file",

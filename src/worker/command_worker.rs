@@ -37,6 +37,10 @@ use crate::{
 const CLAIM_WAIT_MS: u64 = 20_000;
 /// The longest wait while the circuit breaker leaves out a queue, which may recover at any time.
 const PARTIAL_CLAIM_WAIT_MS: u64 = 400;
+/// A burst ends when an idle worker has waited this long for a job, ms. That outlasts the pauses of a queue's rate limit.
+const BURST_WAIT_MS: u64 = 1_500;
+/// A burst fails after an outage of this length, so that periodic workers don't pile up.
+const BURST_OUTAGE_MAX: Duration = Duration::from_secs(30);
 /// The pause after a claim that no server responded.
 const CLAIM_PAUSE: Duration = Duration::from_secs(1);
 /// How long the worker tries to release jobs that it was granted when it began to drain.
@@ -84,6 +88,8 @@ pub struct WorkerOptions {
     pub sends_logs: bool,
     /// Whether the command is a workflow.
     pub is_workflow: bool,
+    /// Whether the worker ends once no job is ready and none runs.
+    pub is_burst: bool,
     /// The command or the endpoint that does the jobs.
     pub handler: JobHandler,
 }
@@ -335,6 +341,14 @@ impl CommandWorker {
         let log_sender = self.options.sends_logs.then(|| LogSender::start(self.client.clone()));
         self.logs = log_sender.as_ref().map(LogSender::logs);
         while !self.is_ending() || !self.attempts.is_empty() || !self.releasing.is_empty() {
+            if self.options.is_burst
+                && self.is_drained
+                && self.attempts.is_empty()
+                && !self.is_ending()
+            {
+                self.drain(self.options.drain);
+                continue;
+            }
             self.claim_if_due();
             let is_draining = self.is_ending() || self.is_drained;
             self.is_draining
@@ -363,7 +377,10 @@ impl CommandWorker {
                     }
                 }
                 claimed = result(self.claiming.as_mut().map(|(_, claiming)| claiming)) => {
-                    self.claiming = None;
+                    let is_last = self.claiming.take().is_some_and(|(it, _)| it.wait_ms == Some(BURST_WAIT_MS));
+                    if is_last && claimed.as_ref().is_ok_and(|it| it.value.items.is_empty()) {
+                        self.drain(self.options.drain);
+                    }
                     if let Err(error) = self.on_claimed(claimed) {
                         ended_by = Some(error);
                         self.end_now();
@@ -437,9 +454,13 @@ impl CommandWorker {
         let ms_until = |at: Instant| u64::try_from((at - now).as_millis() + 1).unwrap_or(u64::MAX);
         Some(ClaimRequest {
             queues: queues?,
-            wait_ms: Some(
-                until.map_or(CLAIM_WAIT_MS, |at| ms_until(at).min(PARTIAL_CLAIM_WAIT_MS)),
-            ),
+            wait_ms: Some(match until {
+                Some(at) => ms_until(at).min(PARTIAL_CLAIM_WAIT_MS),
+                None if !self.options.is_burst => CLAIM_WAIT_MS,
+                None if self.attempts.is_empty() => BURST_WAIT_MS,
+                // A running job may add another.
+                None => PARTIAL_CLAIM_WAIT_MS,
+            }),
             max: Some(u32::try_from(max).unwrap_or(u32::MAX).min(1000)),
             ..claim
         })
@@ -506,6 +527,12 @@ impl CommandWorker {
                 Ok(())
             }
             Err(error) if error.may_be_answered_yet() => {
+                if self.options.is_burst
+                    && self.attempts.is_empty()
+                    && self.refusals.have_lasted(BURST_OUTAGE_MAX, Instant::now())
+                {
+                    return Err(WorkerError::Refused(error));
+                }
                 self.claim_at = Instant::now() + CLAIM_PAUSE;
                 self.observer.observe(&WorkerEvent::NoResponse { error });
                 Ok(())
@@ -673,6 +700,7 @@ mod tests {
             secrets: Secrets::default(),
             sends_logs: false,
             is_workflow: false,
+            is_burst: false,
             handler,
         };
         CommandWorker::new(client, options, Arc::new(NoopObserver), watch::channel(false).1)

@@ -195,7 +195,7 @@ fn a_node_without_a_leader_is_passed_over_for_one_that_knows() {
     assert!(failed.stderr.starts_with("error: n2 reports no_cluster: "), "{failed:?}");
     assert!(failed.with_code(1).starts_with("node n2"));
     let passed = check(&[&nobody, &server.address]);
-    assert!(passed.stderr.starts_with("warning: no server answers"), "{passed:?}");
+    assert!(passed.stderr.starts_with("warning: can't connect to"), "{passed:?}");
     assert!(passed.with_code(0).starts_with("node n1"));
     check(&[&nobody, &nobody]).stderr(5);
 }

@@ -648,3 +648,30 @@ fn a_worker_claims_its_next_job_when_it_ends_a_job() {
     assert_eq!(site.answered("/work/claim_batch"), 1, "the claim that waits is not answered yet");
     drop(worker);
 }
+
+#[test]
+fn a_burst_ends_when_no_job_is_ready() {
+    let site = Fixture::start();
+    site.user.queue(&["set-queue", "mail", "--rate", "1"]).with_code(0);
+    site.add("first", &["mail"]);
+    site.add("second", &["mail", "--after", "first"]);
+    site.add("later", &["mail", "--delay", "1h"]);
+    let ended = site.worker(&["mail", "--burst", "--concurrency", "2"], "true").ended();
+    assert!(ended.stderr.contains("queues: mail; types: all; concurrency: 2"), "{ended:?}");
+    ended.with_code(0);
+    let workers = site.user.queue(&["workers", "-o", "table"]).with_code(0);
+    assert!(workers.contains("0 (concurrency 2)") && workers.contains("stopped"), "{workers}");
+    assert_eq!(
+        [&site.job("second")["state"], &site.job("later")["state"]],
+        ["completed", "scheduled"]
+    );
+}
+
+#[test]
+fn a_job_that_expires_before_it_is_due_gets_a_hint() {
+    let site = Fixture::start();
+    for (delay, has_hint) in [("3h", true), ("1h", false)] {
+        let added = site.user.queue(&["add", "--delay", delay, "--expires-in", "2h"]);
+        assert_eq!(added.stderr.contains("it will never run"), has_hint, "{added:?}");
+    }
+}

@@ -106,7 +106,7 @@ fn the_services_of_compose_do_a_job() {
     helper.run(&service("key", &helper));
     // Compose doesn't wait until the servers listen.
     let token = helper.start(&service("token", &helper));
-    token.await_output("no server answers");
+    token.await_output("can't connect to");
     let _running = servers.each_ref().map(|it| it.start(&service(&format!("n{}", it.number), it)));
     token.finish().with_code(0);
     let secrets =

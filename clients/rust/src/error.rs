@@ -9,7 +9,7 @@ pub enum ClientError {
     #[error("{}", .0.error)]
     Api(Box<ApiError>),
     /// No server was reached. The call was certainly not applied.
-    #[error("no server answers at {addresses}: {reason}")]
+    #[error("can't connect to {addresses}: {reason}")]
     Unreachable {
         /// The servers that were tried, comma-separated.
         addresses: String,
@@ -24,7 +24,7 @@ pub enum ClientError {
         reason: String,
     },
     /// The response doesn't follow this API.
-    #[error("{address} answered with something that is not an answer: {reason}")]
+    #[error("{address} sent an unexpected response: {reason}")]
     BadAnswer {
         /// The address that responded.
         address: String,

@@ -10,6 +10,7 @@
 //! without an identity gets one before its first attempt, and keeps it in all further attempts.
 
 pub mod address;
+mod announcements;
 mod batches;
 mod calls;
 mod coalescing;

@@ -1,19 +1,17 @@
-//! Warnings about unique adds that were merged in a way that their callers probably didn't mean.
+//! Warnings about adds that probably don't do what their callers meant.
 
 use std::sync::Once;
 
 use crate::{queue::JobId, worker::resume::CURRENT_JOB};
 
-/// Logs a warning if an add was merged into the job that made it. Logs only the first hint, because a loop repeats its mistake.
+/// Logs a warning if an add was merged into the job that made it. Logs only the first hint of merges and of other adds,
+/// because a loop repeats its mistake.
 pub(crate) fn warn(job: &JobId, is_duplicate: bool, hint: Option<&str>) {
-    static HINTED: Once = Once::new();
-    if !is_duplicate {
-        return;
-    }
+    static HINTED: [Once; 2] = [Once::new(), Once::new()];
     if let Some(hint) = hint {
-        HINTED.call_once(|| tracing::warn!(%job, "{hint}"));
+        HINTED[usize::from(is_duplicate)].call_once(|| tracing::warn!(%job, "{hint}"));
     }
-    if CURRENT_JOB.try_with(|current| current.work_id == *job).unwrap_or(false) {
+    if is_duplicate && CURRENT_JOB.try_with(|current| current.work_id == *job).unwrap_or(false) {
         tracing::warn!(%job, "an add was merged into the job that made it, and added nothing. To run again, use `on_duplicate: follow`");
     }
 }

@@ -349,9 +349,9 @@ impl Claimed {
                 let (job, work_type, attempt, error) =
                     (&self.work_id, &self.work_type, self.attempt, &failure.error);
                 if response.status == Done::Failed || response.last_attempt {
-                    tracing::error!(%job, %work_type, attempt, error, "the job has failed for good");
+                    tracing::error!(%job, %work_type, attempt, error, "job failed permanently");
                 } else {
-                    tracing::warn!(%job, %work_type, attempt, error, "the attempt has failed");
+                    tracing::warn!(%job, %work_type, attempt, error, "attempt failed; the job will be retried");
                 }
                 next
             }
@@ -377,7 +377,7 @@ impl Claimed {
         mut error: ClientError,
     ) {
         loop {
-            tracing::warn!(job = %self.work_id, %error, "can't report the end of the job");
+            tracing::warn!(job = %self.work_id, %error, "can't report the job's outcome");
             if error.may_be_answered_yet() || is_of_proxy(&error) {
                 tokio::select! {
                     _ = self.lost() => return,
@@ -393,7 +393,7 @@ impl Claimed {
                     return;
                 }
                 ended = JobOutcome::Failed(Failure::for_good(format!(
-                    "the servers refuse its result: {error}"
+                    "the servers rejected its result: {error}"
                 )));
             }
             match self.end(client, &ended, None).await {

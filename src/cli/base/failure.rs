@@ -100,7 +100,13 @@ impl From<ClientError> for Failure {
             ClientError::Unknown { .. } => "outcome_unknown",
             ClientError::BadAnswer { .. } => "bad_answer",
         };
-        let mut failure = Self::new(exit, code, error.to_string());
+        let advice = match &error {
+            ClientError::Unreachable { addresses, .. } if addresses == "http://127.0.0.1:8770" => {
+                ". Start `queue dev` or `queue serve`, or set QUEUE_ADDR to your servers"
+            }
+            _ => "",
+        };
+        let mut failure = Self::new(exit, code, format!("{error}{advice}"));
         failure.body.applied = applied(&error);
         failure
     }

@@ -46,7 +46,10 @@ pub(super) struct JobArgs {
     /// Try the job at most this many times, 1 to 1000 [default: 3].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
     max_attempts: Option<u32>,
-    /// Expire the job if no worker claims it within this time.
+    /// Retry a failing job for at least this long, with growing pauses. The default retries last about 3s.
+    #[arg(long, value_name = "DURATION", value_parser = config::duration, conflicts_with = "max_attempts")]
+    retry_for: Option<Duration>,
+    /// Expire the job if no worker claims it within this time from now, which includes its delay.
     #[arg(long, value_name = "DURATION", value_parser = config::duration)]
     expires_in: Option<Duration>,
     /// Run at most one job of this group at a time.
@@ -118,7 +121,7 @@ pub(crate) struct AddArgs {
     #[arg(long, value_name = "FILE", conflicts_with_all =
           ["payload", "work_type", "id", "priority", "delay", "lease", "max_attempts",
            "expires_in", "after", "group", "tag", "need", "after_min", "run_max", "share",
-           "unique", "on_duplicate", "wait"])]
+           "unique", "on_duplicate", "wait", "retry_for"])]
     file: Option<PathBuf>,
     /// With `--file`: give jobs without a `work_id` the id `IMPORT-LINE`. To continue an interrupted import
     /// without duplicates, repeat its import id [default: a new id].
@@ -211,7 +214,7 @@ impl JobArgs {
             // The API reads these fields only beside a `payload`.
             payload = Some(nothing());
         }
-        Ok(AddRequest {
+        let request = AddRequest {
             payload,
             queue,
             work_type: self.work_type,
@@ -226,7 +229,8 @@ impl JobArgs {
             run_max_ms: self.run_max.map(input::milliseconds),
             share: self.share,
             ..AddRequest::default()
-        })
+        };
+        Ok(self.retry_for.into_iter().fold(request, AddRequest::retry_for))
     }
 }
 
@@ -294,6 +298,16 @@ mod tests {
         let golden = r#"{"payload":{"b": 1},"queue":"mail","work_type":"t","priority":7,"delay_ms":5000,"max_attempts":2,"depends_on":["x","y"],"tags":{"k":"v=w"}}"#;
         assert_eq!(json, golden);
         assert!(AddRequest::parse(json.as_bytes()).is_ok());
+    }
+
+    #[test]
+    fn retry_for_gives_enough_attempts() {
+        for (duration, attempts, max_ms) in
+            [("3s", 3, 300_000), ("1h", 21, 300_000), ("5d", 730, 600_000)]
+        {
+            let job = parse(&["--retry-for", duration]).unwrap().request().unwrap();
+            assert_eq!((job.max_attempts, job.backoff.unwrap().max_ms), (Some(attempts), max_ms));
+        }
     }
 
     #[test]

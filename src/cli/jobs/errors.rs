@@ -55,7 +55,8 @@ impl ErrorsArgs {
                 "To run the jobs of a group again: queue retry --error-group {} --all",
                 first.id
             ),
-            None => "no errors".to_owned(),
+            None => "no errors. For jobs and steps that await a retry, see `queue list --retrying`"
+                .to_owned(),
         };
         let pages = PagePrinter::new(session.style, "errors");
         pages.finish(&report(&response), &serde_json::json!({}), Some(&note))?;

@@ -10,6 +10,7 @@ use crate::{
     cli::{
         base::{Exit, Failure},
         output::{
+            job_table::current_error,
             report::{
                 Cell, CommandOutput, Table, for_people, gist, serde_name, shortened, state_name,
             },
@@ -107,7 +108,10 @@ fn pairs(job: &Job, saved: Option<&SavedSummary>) -> Vec<(&'static str, Cell)> {
         ("payload", job.payload.as_deref().map(text)),
         ("progress", job.progress.as_deref().map(text)),
         ("result", job.result.as_deref().map(text)),
-        ("error", job.error.as_deref().map(|error| cut(error.trim(), ERROR_MAX))),
+        (
+            if current_error(job).is_some() { "error" } else { "earlier error" },
+            job.error.as_deref().map(|error| cut(error.trim(), ERROR_MAX)),
+        ),
     ];
     let pairs = pairs.into_iter().filter_map(|(name, value)| Some((name, Cell::from(value?))));
     let attempts =

@@ -216,7 +216,11 @@ impl Import {
     /// Prints a hint for the first line with each mistake; the rest of a file usually repeats it.
     fn print_hints(&mut self, batch: &Batch, progress: &ProgressBar) {
         for (job, line) in batch.jobs.iter().zip(&batch.lines) {
-            for hint in job.hint.iter().flat_map(|hints| split_hints(hints)) {
+            for hint in job
+                .hints_at(crate::cli::output::times::now_ms)
+                .iter()
+                .flat_map(|hints| split_hints(hints))
+            {
                 if self.hints <= HINTS_MAX && self.hinted.insert(hint.replace(char::is_numeric, ""))
                 {
                     self.print_hint(line, &hint, progress);

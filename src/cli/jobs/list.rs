@@ -32,6 +32,7 @@ JSON output is always one object. To continue a list, pass the value of `next` t
 /// List jobs, oldest first; prints the ids.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
+#[expect(clippy::struct_excessive_bools, reason = "flags")]
 pub(crate) struct ListArgs {
     /// Select jobs in this queue [default: all queues].
     #[arg(value_name = "QUEUE", value_parser = QueueName::parse, conflicts_with = "queue")]
@@ -39,6 +40,9 @@ pub(crate) struct ListArgs {
     /// Select jobs in this state; comma-separated or repeated.
     #[arg(long = "state", value_name = "STATE", value_parser = states::any(), value_delimiter = ',')]
     states: Vec<JobState>,
+    /// Select jobs that await a retry, of the job or of a workflow's step.
+    #[arg(long)]
+    retrying: bool,
     /// List at most this many jobs.
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..))]
     limit: u64,
@@ -82,7 +86,8 @@ impl ListArgs {
     }
 
     fn form(&self) -> ListForm {
-        let form = ListForm::default();
+        let mut form = ListForm::default();
+        form.retrying = self.retrying.then_some(true);
         let form = if self.newest { form.newest_first() } else { form };
         if self.brief { form.brief() } else { form }
     }

@@ -195,6 +195,10 @@ impl LogsArgs {
         if printer.is_empty() && !has_output {
             printer.note("the job has no saved output");
         }
+        // A command's output is also in its progress.
+        if !has_output && job.is_some_and(|it| !it.attempts.is_empty() && it.progress.is_none()) {
+            printer.note("hint: Python tasks store their output with `logs=True`, TypeScript tasks with `logs: true`");
+        }
         let exit = job.filter(|_| self.follow).map_or(Exit::OK, Exit::of_job);
         let Some((output, gaps)) = printer.into_collected() else { return Ok(exit) };
         let body = json!({

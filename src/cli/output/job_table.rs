@@ -5,7 +5,7 @@ use super::{
     times::now_ms,
 };
 use crate::{
-    queue::{QueueName, WorkType},
+    queue::{AttemptEnd, JobState, QueueName, WorkType},
     wire::{Attempt, Job},
 };
 
@@ -34,12 +34,12 @@ fn row(job: &Job, now_ms: u64) -> [Cell; 13] {
         (attempt, _) => number(attempt),
     };
     let worker = job.node_id.as_ref().or(last.map(|attempt| &attempt.node_id));
-    let outcome = job.error.as_deref().map(gist);
+    let outcome = current_error(job).map(gist);
     let outcome = outcome.or_else(|| job.result.as_deref().map(|result| result.get().to_owned()));
     [
         (&job.work_id).into(),
         name(job.queue.as_ref().map(QueueName::as_str)),
-        name(job.work_type.as_ref().map(WorkType::as_str)),
+        task_name(job.work_type.as_ref().map_or("", WorkType::as_str)).into(),
         Cell::state(job.state),
         number(job.priority.map(u32::from)).into(),
         attempts.into(),
@@ -51,6 +51,29 @@ fn row(job: &Job, now_ms: u64) -> [Cell; 13] {
         (if job.archived { "archive" } else { "" }).into(),
         Cell::filling(outcome.unwrap_or_default()),
     ]
+}
+
+/// The job's error, unless it belongs to an earlier attempt and says nothing about the job's present state.
+pub(crate) fn current_error(job: &Job) -> Option<&str> {
+    let is_outdated = match job.state {
+        JobState::Completed | JobState::Claimed | JobState::Running => true,
+        JobState::Failed | JobState::Expired => false,
+        // Jobs that were cancelled for a dependency or a `replace` have an error of their own.
+        JobState::Cancelled => job.attempts.iter().any(|it| it.error == job.error),
+        _ => job.attempts.last().is_some_and(|it| it.end == Some(AttemptEnd::Released)),
+    };
+    job.error.as_deref().filter(|_| !is_outdated)
+}
+
+/// Shortens a type. In `shop.tasks.send_mail`, the end matters most.
+fn task_name(work_type: &str) -> String {
+    const LENGTH_MAX: usize = 20;
+    match work_type.rsplit_once('.') {
+        Some((_, name)) if work_type.len() > LENGTH_MAX => {
+            shortened(&format!("…{name}"), LENGTH_MAX)
+        }
+        _ => shortened(work_type, LENGTH_MAX),
+    }
 }
 
 /// Returns how long an attempt has lasted so far, ms.
@@ -73,6 +96,16 @@ fn brief(duration_ms: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_completed_job_shows_its_task_and_result_instead_of_an_old_error() {
+        let job = r#"{"work_id":"a","work_type":"shop.billing.tasks.send_mail","state":"completed","error":"no disk","result":42}"#;
+        let rows = format!("{:?}", of(&[serde_json::from_str(job).unwrap()]).rows);
+        assert!(
+            rows.contains("…send_mail") && rows.contains("42") && !rows.contains("no disk"),
+            "{rows}"
+        );
+    }
 
     #[test]
     fn a_line_says_when_and_where_it_failed_for_how_long_and_why() {

@@ -74,19 +74,20 @@ fn report(response: &Answer<QueuesResponse>) -> CommandOutput {
         items: Some(items_of(&response.body, "queues")),
         plain: queues.iter().map(|queue| queue.queue.to_string()).collect(),
         table: Table::list(
-            ["QUEUE", "PENDING", "WAITING", "LEASED", "FAILED", "OLDEST", "LIMITS"],
+            ["QUEUE", "PENDING", "SCHEDULED", "BLOCKED", "RUNNING", "FAILED", "OLDEST", "LIMITS"],
             queues.iter().map(row),
         ),
     }
 }
 
-fn row(queue: &Queue) -> [Cell; 7] {
+fn row(queue: &Queue) -> [Cell; 8] {
     let count = |state| queue.by_status.get(&state).copied().unwrap_or(0);
     let oldest = queue.oldest_pending_ms.map_or_else(String::new, for_people);
     [
         shortened(queue.queue.as_str(), 32).into(),
         count(JobState::Pending).into(),
-        (count(JobState::Scheduled) + count(JobState::Blocked)).into(),
+        count(JobState::Scheduled).into(),
+        count(JobState::Blocked).into(),
         queue.leased.into(),
         count(JobState::Failed).into(),
         oldest.into(),

@@ -48,9 +48,9 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 const EXAMPLES: &str = "\
 Examples:
   queue worker -- ./convert.sh
-  queue worker urgent default --slots 4 --worker gpu-7 -- python3 train.py
+  queue worker urgent default --concurrency 4 --worker gpu-7 -- python3 train.py
   queue worker orders --workflow -- ./order.sh
-  queue worker mail --slots 16 --post https://example.org/jobs --post-secret-file webhook.key
+  queue worker mail --concurrency 16 --post https://example.org/jobs --post-secret-file webhook.key
 
 The command gets the payload on stdin, and QUEUE_ADDR, QUEUE_WORK_ID, QUEUE_TOKEN, QUEUE_ATTEMPT,
 QUEUE_NAME (the queue), QUEUE_WORK_TYPE, QUEUE_SHARE and QUEUE_WORKER in its environment.
@@ -88,9 +88,12 @@ pub(crate) struct WorkerArgs {
     /// and a random part].
     #[arg(long, value_name = "NAME", env = "QUEUE_WORKER", value_parser = WorkerId::parse)]
     worker: Option<WorkerId>,
-    /// Set the concurrency: run this many jobs at once, 1 to 1000.
-    #[arg(long, value_name = "N", default_value = "1", value_parser = clap::value_parser!(u16).range(1..=1000))]
+    /// Run this many jobs at once, 1 to 1000.
+    #[arg(long = "concurrency", visible_alias = "slots", value_name = "N", default_value = "1", value_parser = clap::value_parser!(u16).range(1..=1000))]
     slots: u16,
+    /// Exit once no job is ready and none is running.
+    #[arg(long)]
+    burst: bool,
     /// Claim only jobs of this type; may be repeated.
     #[arg(long = "type", value_name = "TYPE", value_parser = WorkType::parse)]
     work_types: Vec<WorkType>,
@@ -167,32 +170,33 @@ impl WorkerArgs {
             printer.print(take_over(&earlier));
         }
         let addresses = session.credentials.with_scheme(&config.addresses.join(","));
-        let (worker, session) = (options.worker.clone(), options.session);
-        let labels = options.labels.clone();
+        let (worker, started) = (options.worker.clone(), startup_line(&options, &addresses));
+        let (labels, slots) = (options.labels.clone(), options.slots);
         let (watching, is_watched) = watch::channel(false);
         let command_worker =
             CommandWorker::new(client.clone(), options, Arc::new(printer.clone()), is_watched);
         let sessions = command_worker.session();
         let gossiping = WorkerGossip::start(
             &gossip,
-            client,
+            client.clone(),
             &worker,
             sessions,
             labels,
             watching,
             printer.clone(),
         )?;
-        printer.print(format!("worker {worker} (session {session}) of {addresses}\n"));
+        printer.print(started);
         let (order, orders) = mpsc::channel(2);
         let mut is_draining = false;
-        let mut command_worker = std::pin::pin!(command_worker.run(orders));
+        let mut command_worker =
+            Box::pin(client.announcing(worker.clone(), slots, command_worker.run(orders)));
         let ended = loop {
             tokio::select! {
                 biased;
                 ended = &mut command_worker => break ended,
                 () = signals.next() => {
                     let (said, what) = if is_draining {
-                        (ShutdownMode::Stop, "giving back the running jobs\n")
+                        (ShutdownMode::Stop, "requeueing the running jobs\n")
                     } else {
                         (ShutdownMode::Drain, "taking no new jobs; a second signal requeues the running ones\n")
                     };
@@ -256,6 +260,7 @@ impl WorkerArgs {
             drain: self.drain,
             servers: variables,
             is_workflow: self.workflow,
+            is_burst: self.burst,
             secrets,
             sends_logs: !self.no_logs && matches!(handler, JobHandler::Command { .. }),
             handler,
@@ -270,6 +275,17 @@ impl WorkerArgs {
         let (program, arguments) = self.command.split_first().ok_or_else(missing)?;
         Ok(JobHandler::Command { program: program.clone(), arguments: arguments.to_vec() })
     }
+}
+
+fn startup_line(options: &WorkerOptions, addresses: &str) -> String {
+    let WorkerOptions { worker, session, slots, .. } = options;
+    let or_all =
+        |names: Vec<&str>| if names.is_empty() { "all".to_owned() } else { names.join(", ") };
+    let queues = or_all(options.queues.iter().map(QueueName::as_str).collect());
+    let types = or_all(options.work_types.iter().map(WorkType::as_str).collect());
+    format!(
+        "worker {worker} (session {session}) of {addresses}; queues: {queues}; types: {types}; concurrency: {slots}\n"
+    )
 }
 
 /// Returns a unique name: containers may share the names of their hosts and their process ids.

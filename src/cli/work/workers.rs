@@ -85,7 +85,7 @@ fn report(response: &Answer<WorkersResponse>) -> CommandOutput {
 fn row(worker: &Worker) -> [Cell; 5] {
     [
         (&worker.node_id).into(),
-        worker.held.into(),
+        holds(worker).into(),
         draining(worker).into(),
         last_seen(worker).into(),
         shortened(&labels(worker), 60).into(),
@@ -96,7 +96,7 @@ fn whole(response: &Answer<WorkerResponse>) -> CommandOutput {
     let worker = &response.value.worker;
     let mut pairs: Vec<(&'static str, Cell)> = vec![
         ("worker", (&worker.node_id).into()),
-        ("holds", worker.held.into()),
+        ("holds", holds(worker).into()),
         ("draining", draining(worker).into()),
         ("last seen", last_seen(worker).into()),
     ];
@@ -125,6 +125,12 @@ fn whole(response: &Answer<WorkerResponse>) -> CommandOutput {
     }
 }
 
+fn holds(worker: &Worker) -> String {
+    // A worker that prefetches holds more jobs than it runs.
+    let concurrency = worker.concurrency.map(|it| format!(" (concurrency {it})"));
+    format!("{}{}", worker.held, concurrency.unwrap_or_default())
+}
+
 fn draining(worker: &Worker) -> &'static str {
     if worker.draining { "yes" } else { "no" }
 }
@@ -133,7 +139,8 @@ fn last_seen(worker: &Worker) -> String {
     if worker.waiting {
         return "now, waiting".to_owned();
     }
-    format!("{} ago", for_people(worker.last_seen_ms_ago))
+    let stopped = if worker.stopped { "stopped " } else { "" };
+    format!("{stopped}{} ago", for_people(worker.last_seen_ms_ago))
 }
 
 fn labels(worker: &Worker) -> String {

@@ -39,7 +39,7 @@ pub(crate) fn note(token: Token, event: ResumeEvent<'_>) {
             if error.details.contains_key("job_failed") =>
         {
             state.is_settled.store(true, Relaxed);
-            tracing::error!(job = %job.work_id, work_type = %job.work_type, attempt = job.attempt, error = error.error, "the job has failed for good");
+            tracing::error!(job = %job.work_id, work_type = %job.work_type, attempt = job.attempt, error = error.error, "job failed permanently");
         }
         ResumeEvent::WaitOver | ResumeEvent::Failed(_) => state.is_in_wait.store(false, Relaxed),
     }

@@ -86,7 +86,10 @@ where
         let run = move || {
             let runtime = Builder::new_current_thread().enable_all().build();
             runtime.expect("the system has descriptors left").block_on(async {
-                let mut running = pin!(Arc::clone(&pool).run());
+                let Worker { claim, concurrency, .. } = &pool.worker;
+                let (client, running) = (pool.client.client(), Arc::clone(&pool).run());
+                let mut running =
+                    pin!(client.announcing(claim.node_id.clone(), *concurrency, running));
                 tokio::select! {
                     outcome = &mut running => drop(sender.send(outcome)),
                     () = sender.closed() => {
@@ -117,6 +120,9 @@ where
     }
 
     async fn run(self: Arc<Self>) -> Result<(), ClientError> {
+        let (claim, concurrency) = (&self.worker.claim, self.worker.concurrency);
+        let servers = self.client.client().transport.options().addresses;
+        tracing::info!(worker = %claim.node_id, ?servers, queues = ?claim.queues, types = ?claim.work_types, concurrency, "worker started");
         let mut slots: JoinSet<_> =
             iter::repeat_n(Arc::clone(&self), self.worker.concurrency).map(Self::work).collect();
         let mut outcome = Ok(());
@@ -189,6 +195,7 @@ where
     /// Claims a job as soon as its function could begin; `None` if no job came.
     async fn claim(&self) -> Result<Option<Work>, ClientError> {
         let claimed = async {
+            self.leases.expect_jobs().await;
             tokio::select! {
                 () = self.until_ending() => Ok(None),
                 () = self.until_thread_is_free() => self.client.claim(self.worker.claim.clone()).await,
@@ -283,8 +290,8 @@ fn log_loss(claimed: &Claimed, why: Lost) {
     // A lost attempt that saved something doesn't count.
     let is_free = is_set(&state.has_saved) && claimed.max_attempts > 1;
     if attempt >= claimed.max_attempts && why != Lost::Cancelled && !is_free {
-        tracing::error!(%job, %work_type, attempt, ?why, "stopped the function, because the job is lost in its last attempt");
+        tracing::error!(%job, %work_type, attempt, ?why, "lease lost in the last attempt; stopped the function");
     } else {
-        tracing::warn!(%job, %work_type, attempt, ?why, "stopped the function, because the job is lost");
+        tracing::warn!(%job, %work_type, attempt, ?why, "lease lost; stopped the function");
     }
 }

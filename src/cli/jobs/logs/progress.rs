@@ -5,6 +5,7 @@ use serde_json::Value;
 use crate::{
     cli::output::report::{gist, readable},
     client::is_terminal,
+    queue::JobState,
     wire::Job,
 };
 
@@ -55,7 +56,11 @@ fn output(job: &Job) -> String {
     let said = progress.and_then(|said| serde_json::from_str::<Value>(said.get()).ok());
     let text = |name: &str| said.as_ref()?.get(name)?.as_str();
     let said = text("log").or_else(|| text("output")).unwrap_or_default();
-    match job.error.as_deref().filter(|_| is_terminal(job.state)) {
+    match job
+        .error
+        .as_deref()
+        .filter(|_| is_terminal(job.state) && job.state != JobState::Completed)
+    {
         Some(error) if error.contains(said) => error.to_owned(),
         Some(error) => format!("{said}\n{error}"),
         None => said.to_owned(),
