@@ -345,7 +345,7 @@ impl SuspectWorkers {
         let until = Instant::now() + SUSPECTED_FOR;
         if !suspects.keys().all(|worker| self.holds_jobs(worker)) {
             // This replica may not have applied a claim that was granted just before the worker died.
-            requests.reads().reach_barrier(Instant::now() + COMMIT_TIMEOUT).await;
+            requests.reads().reach_barrier(Instant::now() + SILENCE).await;
         }
         while Instant::now() < until {
             suspects.retain(|worker, _| self.holds_jobs(worker));
@@ -375,7 +375,7 @@ impl SuspectWorkers {
                 }
             }
             let missed = gone.len();
-            gone.retain(|worker| !is_storm(self.missed_with(worker, rev), liveness.present));
+            gone.retain(|worker| !is_storm(self.missed_with(worker), liveness.present));
             if gone.len() < missed {
                 tracing::warn!(
                     missed,
@@ -396,10 +396,13 @@ impl SuspectWorkers {
 
     /// The number of workers that disappeared together with this one. Those that were missing before it got its jobs had
     /// another cause, as when a job crashes one worker after the other.
-    fn missed_with(&self, worker: &WorkerId, now: Rev) -> usize {
+    fn missed_with(&self, worker: &WorkerId) -> usize {
         let first = self.shared.replica.look(|it| it.state().for_worker(worker, 1).jobs);
-        let granted = first.first().and_then(holding_of).map_or(now.0, |it| it.token.0);
-        self.awaited().values().filter(|it| !it.is_heard && it.rev.0 >= granted).count()
+        let granted = first.first().and_then(holding_of).map_or(u64::MAX, |it| it.token.0);
+        let awaited = self.awaited();
+        // A claim that was under way may have been granted after the worker disappeared.
+        let since = awaited.get(worker).map_or(0, |own| granted.min(own.rev.0));
+        awaited.values().filter(|it| !it.is_heard && it.rev.0 >= since).count()
     }
 
     /// Lets every node listen for these workers for a while. Returns the reports of all nodes, and the revision up to which
