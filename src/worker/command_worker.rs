@@ -266,6 +266,8 @@ pub struct CommandWorker {
     /// The time from which the worker counts as accepted by the servers, and their refusals since then.
     accepted_at: Instant,
     refusals: AccessRefusalPeriod,
+    /// Since when the claims of an idle burst have failed.
+    outage_since: Option<Instant>,
     /// Whether a server has drained the worker.
     is_drained: bool,
     /// Whether the worker drains, after a signal or because a server says so.
@@ -318,6 +320,7 @@ impl CommandWorker {
             settle_by: watch::Sender::new(None),
             accepted_at: now + FAIL_FAST_WINDOW,
             refusals: AccessRefusalPeriod::default(),
+            outage_since: None,
             is_drained: false,
             is_draining: watch::Sender::default(),
             next_session: watch::Sender::default(),
@@ -503,7 +506,7 @@ impl CommandWorker {
     fn on_claimed(&mut self, claimed: ClaimResult) -> Result<(), WorkerError> {
         match claimed {
             Ok(response) => {
-                self.refusals = AccessRefusalPeriod::default();
+                (self.refusals, self.outage_since) = Default::default();
                 if response.value.items.len() >= self.free_slots() {
                     // A short command may end before the next turn of the loop.
                     self.publish_next_session();
@@ -529,7 +532,8 @@ impl CommandWorker {
             Err(error) if error.may_be_answered_yet() => {
                 if self.options.is_burst
                     && self.attempts.is_empty()
-                    && self.refusals.have_lasted(BURST_OUTAGE_MAX, Instant::now())
+                    && self.outage_since.get_or_insert_with(Instant::now).elapsed()
+                        >= BURST_OUTAGE_MAX
                 {
                     return Err(WorkerError::Refused(error));
                 }
@@ -730,6 +734,18 @@ mod tests {
         let command = JobHandler::Command { program: "x".into(), arguments: vec![] };
         assert_eq!(ends_after(&mut command_worker(command)), Some(7));
         assert_eq!(ends_after(&mut posting()), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_burst_gives_up_during_an_outage() {
+        for is_burst in [false, true] {
+            let mut worker = posting();
+            Arc::make_mut(&mut worker.options).is_burst = is_burst;
+            let error = ClientError::Unreachable { addresses: "a".into(), reason: "down".into() };
+            assert!(worker.on_claimed(Err(error.clone())).is_ok());
+            tokio::time::advance(BURST_OUTAGE_MAX).await;
+            assert_eq!(worker.on_claimed(Err(error)).is_err(), is_burst);
+        }
     }
 
     // Situation: the endpoint's host drops packets. Claim: a request that still waits for its connection opens no slots.
