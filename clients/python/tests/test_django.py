@@ -65,6 +65,7 @@ TASKS = {"default": {"BACKEND": "quorate.django.QuorateBackend", "QUEUES": ["def
 """,
     "shop/tasks.py": """
 import logging, os, quorate.django
+from asgiref.sync import async_to_sync, sync_to_async
 from django_tasks import signals, task
 
 @task
@@ -75,6 +76,12 @@ def greet():
     logging.getLogger("django").info("chatter")
     logging.getLogger("django").warning("hello")
     return "old"
+
+@task
+async def steps():
+    async def one(): return 1
+    try: await sync_to_async(quorate.current_job().step)("a", one)
+    except TypeError as error: return [str(error), await sync_to_async(quorate.current_job().step)("b", async_to_sync(one))]
 
 signals.task_finished.connect(lambda task_result, **_: print(task_result.task.name, task_result.status), weak=False)
 quorate.django.get_app().on_failure(lambda job, error: print(type(error).__name__))
@@ -109,6 +116,8 @@ def test_the_worker_reloads(enqueue):
     with subprocess.Popen([*WORKER, "--reload"]) as worker:
         try:
             assert enqueue("greet").result(60) == "old"
+            advice, result = enqueue("steps").result(20)
+            assert ("async_to_sync(function)" in advice, result) == (True, 1)
             Path("shop/tasks.py").write_text(PROJECT["shop/tasks.py"].replace('"old"', '"newer"'))
             until(lambda: enqueue("greet").result(60) == "newer", 60)
         finally:

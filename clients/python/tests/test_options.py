@@ -33,6 +33,10 @@ def send(to): ...
         (lambda: send.options(retry_for=9999, backoff={"factor": 1}).add(1), "use longer delays"),
         (lambda: send.options(retry_for=9999, backoff={"max": 2}).add(1), "use longer delays"),
         (lambda: send.add(1, countdown=1), "`task.options(…).add(…)`; for 'countdown', use `delay`"),
+        (lambda: send.options(cron="@daily"), "schedules nothing"),
+        (lambda: app.client.cancel_all(task="a"), "use `type`"),
+        (lambda: app.on_failure(lambda error: error), "`(job, error)`"),
+        (lambda: app.worker(liveness_file="missing/alive"), "existing, writable folder"),
         (lambda: send.delay(1), "use `task.add(…)`"),
         (lambda: send.add(1).get(), "use `job.result("),
         (lambda: app.send_task("send"), "use `app.client.add("),
@@ -59,10 +63,10 @@ def test_a_mistake_names_its_fix(mistake, advice):
 def test_other_ignored_options_warn_once(caplog):
     with app.inline() as added:
         for _ in range(2):
-            send.options(description="a", ignore_result=True, cron="@daily").add(1)
+            send.options(description="a", ignore_result=True, time_zone="UTC").add(1)
             app.worker(types=["a"])
     assert len(added) == 2
-    assert [it.args[0] for it in caplog.records] == ["description", "ignore_result", "cron", "types"]
+    assert [it.args[0] for it in caplog.records] == ["description", "ignore_result", "time_zone", "types"]
 
 
 def test_retry_for_sets_attempts_and_backoff():

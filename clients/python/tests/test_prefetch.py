@@ -177,7 +177,7 @@ def test_a_tasks_limit_holds_in_a_process_that_may_not_read_jobs(server, client,
 def test_a_worker_in_a_notebook_never_ends_its_process(monkeypatch):
     app, owns = quorate.App("127.0.0.1:1"), []
     app.task(type="nothing")(lambda: None)
-    monkeypatch.setattr(quorate.app, "set_schedules", lambda *_: None)
+    monkeypatch.setattr("quorate._task_schedules.set_schedules", lambda *_: None)
     monkeypatch.setattr(quorate.app, "log_to_terminal", lambda _: None)
     monkeypatch.setattr(quorate.Worker, "run", lambda worker: owns.append(worker._owns_process))
 

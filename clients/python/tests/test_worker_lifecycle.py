@@ -16,13 +16,17 @@ from test_next import Queue, serve
 
 import quorate
 from pytest_quorate import free_ports
+from quorate._crashes import RunningJobs, report_crash
 from quorate._signals import SignalHandler
 
 __all__ = ["serve"]
+WORKER = sys.modules["quorate.worker"]
 
 
 @pytest.fixture
-def app(server, caplog):
+def app(server, caplog, monkeypatch):
+    monkeypatch.setattr(WORKER, "_BURST_LAST_WAIT", 0.3)
+    monkeypatch.setattr(WORKER, "_QUEUE_CHECK_AFTER", 0)
     caplog.set_level(logging.INFO, "quorate")
     return quorate.App(server.address)
 
@@ -222,3 +226,61 @@ def test_only_a_retryable_error_of_a_schedule_is_retried_at_startup(app, monkeyp
         app.run(burst=True)
     app.run(burst=True)
     assert app.client.schedule("yearly")
+
+
+def test_a_stuck_failure_hook_delays_neither_logs_nor_the_exit(app, caplog, monkeypatch):
+    monkeypatch.setattr("quorate._failure_hooks._STUCK_AFTER", 0.05)
+    monkeypatch.setattr("quorate._failure_hooks._BACKLOG_MAX", 2)
+    ended, task = threading.Event(), app.task(queue="hung", type="hung", max_attempts=1)(lambda: 1 / 0)
+    app.on_failure(lambda *_: ended.wait(60))
+    task.add(), task.add(), task.add()
+    app.worker(burst=True).run()
+    ended.set()
+    assert [caplog.text.count(it) for it in ("won't be retried", "still running", "skipping", "no longer")] == [3, 1, 1, 1]
+
+
+def test_a_burst_waits_for_a_rate_limit_but_not_for_jobs_without_a_task(app):
+    tasks = [app.task(queue="rated", type=f"t{it}")(lambda: None) for it in range(101)]
+    app.client.call("PUT", "/queues/rated", {"rate_per_second": 20})
+    app.client.add_all([{}] * 300, queue="rated", type="old")
+    jobs = [it.add() for it in tasks[-20:]]
+    app.worker(burst=True).run()
+    assert app.client.count(queue="rated", state="completed") == len(jobs)
+
+
+def test_a_burst_with_a_schedule_starts_in_an_outage_and_fails(monkeypatch, tmp_path):
+    monkeypatch.setattr(WORKER, "_OUTAGE_AFTER", 0)
+    monkeypatch.setattr("quorate._task_schedules._WAIT_MAX", 0)
+    app = quorate.App(f"127.0.0.1:{free_ports()[0]}", timeout=0.1)
+    app.task(type="daily", cron="@daily")(lambda: None)
+    with pytest.raises(quorate.Unreachable):
+        app.run(burst=True, liveness_file=tmp_path / "alive")
+    assert (tmp_path / "alive").exists()
+
+
+def test_a_crashed_job_that_the_token_no_longer_sees_reaches_the_hook_with_its_payload(app):
+    seen, jobs = [], RunningJobs(2)
+    app.on_failure(lambda job, _: seen.append(job.payload))
+    for token, payload in enumerate(["small", "large" * 9999]):
+        jobs.add(Mock(token=token, _raw={"work_id": "hidden", "token": token, "max_attempts": 9, "payload": payload}))
+    report_crash(app, jobs.read(), "died", is_expected=False)
+    assert seen == [None, "small"]
+
+
+def test_a_blocking_task_that_times_out_into_a_dead_letter_queue_reaches_the_hook(server, client, tmp_path):
+    (tmp_path / "tasks.py").write_text(f"""
+import time, quorate
+app = quorate.App({server.address!r})
+
+@app.task(queue="blocking")
+async def block(): time.sleep(60)
+
+@app.on_failure
+async def alert(job, error): print(type(error).__name__, flush=True)
+""")
+    client.call("PUT", "/queues/blocking", {"dead_letters_to": "dead", "dead_letters_after": 1})
+    client.add({}, queue="blocking", type="block", run_max=1)
+    command = [sys.executable, "-m", "quorate", "worker", "tasks:app", "--burst", "--processes", "1"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60, check=True)
+    assert done.stdout == "TimeoutError\n", done.stderr
+    assert [done.stderr.count(it) for it in ("won't be retried", "out of memory")] == [1, 0]

@@ -2,6 +2,7 @@
 
 import type { Claimed } from "./claimed.js";
 import type { Client } from "./client.js";
+import { ApiError } from "./errors.js";
 import { described } from "./failures.js";
 import { jobOf } from "./jobs.js";
 import { textOf } from "./json.js";
@@ -30,7 +31,11 @@ export async function logFailure({ job }: Claimed, error: unknown, client: Clien
 export async function errorOfLost(job: Claimed, cause: unknown, client: Client): Promise<Error | undefined> {
   if (job.lost === "released" || job.lost === "cancel_requested") return undefined;
   const signal = AbortSignal.timeout(READ_TIMEOUT);
-  const stored = await client.call("GET", `/work/get/${encodeURIComponent(job.id)}`, undefined, { signal }).catch(() => undefined);
+  const stored = await client.call("GET", `/work/get/${encodeURIComponent(job.id)}`, undefined, { signal })
+    .catch((error: unknown) => (error instanceof ApiError && error.code === "not_found" ? null : undefined));
+  const lost = "the job reached its time limit or lost its lease";
+  // It has moved to a queue that the access token can't read.
+  if (stored === null) return new Error(lost, cause === undefined ? {} : { cause });
   const { state, error, deadLetterOf, attempts } = jobOf({ work_id: job.id, ...stored });
   // A queue's settings can end a job before its last attempt. If a later attempt followed, its worker logs the failure.
   const hasEndedEarly = (state === "expired" || deadLetterOf === job.job.queue) && attempts?.at(-1)?.attempt === job.attempt;
@@ -39,5 +44,5 @@ export async function errorOfLost(job: Claimed, cause: unknown, client: Client):
   const isLatest = (attempts?.at(-1) as { token?: number } | undefined)?.token === job.token;
   if (job.mayResume && !(isLatest && (state === "failed" || hasEndedEarly))) return undefined;
   if (state === "completed" || state === "cancelled") return undefined;
-  return new Error(state === "failed" && error ? error : "the job reached its time limit or lost its lease", cause === undefined ? {} : { cause });
+  return new Error(state === "failed" && error ? error : lost, cause === undefined ? {} : { cause });
 }

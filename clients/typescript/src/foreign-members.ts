@@ -2,6 +2,10 @@
 
 import { warnOnce, type WarningHandler } from "./logs.js";
 
+/** A number of this size in place of options is a delay, ms, unless it may be an index, as in `Array.from(inputs, task.add)`. */
+const DELAY_MIN = 1000;
+let hasSeenIndex = false;
+
 /** Adds methods that throw an error with their replacement. Only for objects that programs don't test for such methods. */
 export function redirectMethods(target: object, owner: string, replacements: Record<string, string>): void {
   for (const [name, replacement] of Object.entries(replacements)) {
@@ -26,6 +30,10 @@ export function checkAddArguments(options: unknown, extra: unknown, usage: strin
   // `inputs.map(task.add)` passes an index and the array.
   if (extra !== undefined && Symbol.iterator in Object(extra)) return;
   if (typeof extra === "object" && extra !== null) throw new TypeError(`add takes two arguments, and no job name; use ${usage}`);
+  hasSeenIndex ||= options === 0;
+  if (typeof options === "number" && options >= DELAY_MIN && !hasSeenIndex) {
+    throw new TypeError(`the second argument of add must be an object of options, such as { delayMs: ${options} }`);
+  }
   if (options && typeof options !== "object") warnOnce(`the second argument of add must be an object of options; use ${usage}`, warn);
 }
 

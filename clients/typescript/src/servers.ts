@@ -168,23 +168,26 @@ export class ServerPool {
       const isHopeless = wrongServers.size === this.#servers.length && !isResolving;
       const movesOn = isUnavailable && this.#hasAnother(server);
       const isLate = stopwatch.elapsedMs + (movesOn ? BACKOFF_MIN : wait) > limit;
-      if (isHopeless || isLate) throw this.#failure(wasSent ? last : ([...causes.values()].at(-1) ?? last), wasSent);
+      if (isHopeless || isLate) throw this.#failure(wasSent ? last : ([...causes.values()].at(-1) ?? last), wasSent, stopwatch);
       outageAt ??= stopwatch.elapsedMs + this.#patienceMs;
       if (stopwatch.elapsedMs >= outageAt) {
         outageAt = Infinity;
-        onOutage?.(this.#failure(last, false));
+        onOutage?.(this.#failure(last, false, stopwatch));
       }
       if (!movesOn) await stopwatch.pause(wait, signal);
       wait = Math.min(wait * 2, BACKOFF_MAX);
     }
   }
 
-  #failure(last: unknown, wasSent: boolean): Error {
+  #failure(last: unknown, wasSent: boolean, { elapsedMs }: Stopwatch): Error {
     const message = last instanceof Error ? last.message : "no response";
     if (wasSent) return new OutcomeUnknown(`the request timed out, and may have been applied: ${message}`);
     if (last instanceof ApiError) return last;
     const isLocal = this.urls.every((url) => /\/\/(127\.|localhost\b|\[::1\])/.test(url));
-    const advice = last instanceof WrongServerError ? "" : `. ${isLocal ? "Is `queue dev` running? " : ""}Check QUEUE_ADDR or \`addresses\``;
+    const hint = this.#servers.some(({ respondedAt }) => performance.now() - respondedAt < Math.min(elapsedMs, FAILURE_COOLDOWN))
+      ? "A server has responded, so the cluster may have no quorum: check `queue status`"
+      : `${isLocal ? "Is `queue dev` running? " : ""}Check QUEUE_ADDR or \`addresses\``;
+    const advice = last instanceof WrongServerError ? "" : `. ${hint}`;
     return new Unreachable(`can't connect to ${this.shownUrls.join(", ")}: ${message}${advice}`);
   }
 

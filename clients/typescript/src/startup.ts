@@ -1,6 +1,7 @@
 // What a worker logs when it starts.
 
 import type { Client } from "./client.js";
+import { ApiError } from "./errors.js";
 import { closest } from "./option-names.js";
 
 /** The most names of one list in a log line. */
@@ -13,16 +14,15 @@ export function startupLine({ nodeId, serverUrls }: Client, queues: string[], ta
 
 /** Warnings about queues that neither the tasks nor the cluster have. Rejects if the cluster's queues can't be read. */
 export async function queueWarnings(client: Client, queues: string[], ofTasks: string[], signal: AbortSignal): Promise<string[]> {
-  const unused = queues.filter((name) => !ofTasks.includes(name));
-  if (unused.length === 0) return [];
-  const page = (await client.call("GET", "/queues?limit=1000", undefined, { signal })) as { queues: { queue: string }[]; next?: string };
-  const known = [...new Set([...ofTasks, ...page.queues.map(({ queue }) => queue)])];
-  return unused.filter((name) => !known.includes(name) && !(page.next && name > page.next)).flatMap((name) => {
-    const meant = closest(name, known.filter((other) => !queues.includes(other)));
-    if (meant !== undefined) return `queue "${name}" doesn't exist yet; did you mean "${meant}"?`;
-    // A plain worker often starts before its queue's first job.
-    return ofTasks.length === 0 ? [] : `queue "${name}" doesn't exist yet, and no task uses it; known queues: ${listed(known)}`;
-  });
+  const warnings: string[] = [];
+  for (const name of queues.filter((queue) => !ofTasks.includes(queue))) {
+    await client.call("GET", `/queues/${encodeURIComponent(name)}`, undefined, { signal }).catch((error: unknown) => {
+      if (!(error instanceof ApiError && error.code === "not_found")) throw error;
+      const meant = closest(name, ofTasks);
+      warnings.push(`queue "${name}" doesn't exist yet${meant === undefined ? "" : `; did you mean "${meant}"?`}`);
+    });
+  }
+  return warnings;
 }
 
 function listed(names: string[]): string {

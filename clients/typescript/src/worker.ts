@@ -24,6 +24,10 @@ import { pause, Stopwatch } from "./stopwatch.js";
 const CLAIM_WAIT = 20_000;
 /** The same with `burst`, while jobs still run. */
 const BURST_CLAIM_WAIT = 250;
+/** How long an idle burst waits for a job, and for an unreachable cluster, ms. */
+const [BURST_LAST_WAIT, BURST_OUTAGE_MAX] = [1500, 30_000];
+/** How long a worker, or a burst, waits for its first job before it checks the names of its queues, ms. */
+const [QUEUE_CHECK_AFTER, BURST_QUEUE_CHECK_AFTER] = [5000, 1000];
 /** How often `livenessFile` is touched, ms. */
 const LIVENESS_INTERVAL = 1000;
 /** A worker prefetches this much work, ms, and at most this many jobs. */
@@ -114,6 +118,12 @@ export class Worker {
   readonly #tasks: ReadonlyMap<string, { queue: string }> | undefined;
   /** After a job without a task, the next claims name the app's types, so that no backlog of such jobs starves the others. */
   #typeLists: string[][] = [];
+  /** How many claims got no job, and how many of those in a row while a burst was idle. */
+  #emptyClaims = 0;
+  #idleClaims = 0;
+  #hasHadJob = false;
+  /** When the first of the failing claims began. */
+  #failingSince: number | undefined;
   /** How long the function takes, smoothed. */
   #meanDurationMs = Infinity;
   /** How many more jobs that may wait must come before it prefetches. */
@@ -206,13 +216,17 @@ export class Worker {
   async #start(): Promise<void> {
     const { types, livenessFile, onInfo = this.client.onInfo } = this.#options;
     if (livenessFile) {
-      await platform.touch(livenessFile);
+      await platform.touch(livenessFile).catch((error: unknown) => {
+        throw new TypeError(`can't write livenessFile; choose a path in an existing, writable folder (${String(error)})`);
+      });
       void this.#reportLiveness(livenessFile);
     }
     // JavaScript callers may pass no queues.
     const [queues, tasks] = [[this.#queues].flat().filter(Boolean), [...(this.#tasks ?? [])]];
     warnerOf(onInfo ?? platform.info)(startupLine(this.client, queues, [types ?? tasks.map(([type]) => type)].flat(), this.#concurrency));
-    queueWarnings(this.client, queues, tasks.map(([, { queue }]) => queue), this.#ended.signal)
+    new Stopwatch().pause(this.#options.burst ? BURST_QUEUE_CHECK_AFTER : QUEUE_CHECK_AFTER, this.#ended.signal)
+      // Without the scope `read`, the check leaves a refusal in the audit log.
+      .then(() => (this.#hasHadJob ? [] : queueWarnings(this.client, queues, tasks.map(([, { queue }]) => queue), this.#ended.signal)))
       .then((warnings) => { for (const warning of warnings) this.#warn(warning); }, () => undefined);
     await this.client.addWorker(this, this.#concurrency, this.#stopping.signal);
   }
@@ -255,7 +269,9 @@ export class Worker {
 
   readonly #logFailure = (job: Claimed, error: unknown): void => {
     const logging = logFailure(job, error, this.client, this.#options.onError ?? this.client.onError);
-    void this.#track(finishesWithin(HANDLER_TIMEOUT, logging).then(() => undefined));
+    void this.#track(finishesWithin(HANDLER_TIMEOUT, logging).then((hasFinished) => {
+      if (!hasFinished) this.#warnOf(job, `failed permanently, and \`onError\` is still running after ${HANDLER_TIMEOUT} ms`);
+    }));
   };
 
   async #logLost(job: Claimed, thrown?: unknown): Promise<void> {
@@ -363,21 +379,28 @@ export class Worker {
   async #claim(most: number): Promise<Claimed[]> {
     const { signal } = this.#stopping;
     const onOutage = (error: Error): void => { this.#warn(`can't claim jobs, retrying: ${error.message}`); };
+    const [{ burst = false }, since] = [this.#options, (this.#failingSince ??= performance.now())];
     try {
-      const [{ burst = false }, types] = [this.#options, this.#typeLists.shift()];
-      // An unreported job may still unblock others.
-      const mayBeLast = burst && types === undefined && this.#underWay.size + this.#reports.size === 0;
+      // A burst always names its types, or jobs without a task could keep it running.
+      const lists = burst && this.#tasks && !this.#options.types ? typeLists([...this.#tasks.keys()]) : [undefined];
+      const types = burst ? lists[this.#emptyClaims % lists.length] : this.#typeLists.shift();
       // After a refusal the claim doesn't wait, so that the worker knows at once that its new token is good.
-      const waits = !mayBeLast && types === undefined && this.#refusedSince === undefined;
-      const waitMs = waits ? (burst ? BURST_CLAIM_WAIT : CLAIM_WAIT) : 0;
+      const waits = (burst || types === undefined) && this.#refusedSince === undefined;
+      // An unreported job may still unblock others.
+      const mayBeLast = burst && waits && this.#underWay.size + this.#reports.size === 0;
+      const waitMs = mayBeLast ? BURST_LAST_WAIT : waits ? (burst ? BURST_CLAIM_WAIT : CLAIM_WAIT) : 0;
       const jobs = await this.client.claim({ ...this.#claimOptions, ...(types && { types }), most, waitMs, signal, onOutage });
-      if (mayBeLast && jobs.length === 0) this.stop();
-      this.#refusedSince = undefined;
+      if (jobs.length === 0) this.#emptyClaims += 1;
+      else this.#hasHadJob = true;
+      this.#idleClaims = mayBeLast && jobs.length === 0 ? this.#idleClaims + 1 : 0;
+      if (this.#idleClaims >= lists.length) this.stop();
+      this.#refusedSince = this.#failingSince = undefined;
       return jobs;
     } catch (error) {
       if (signal.aborted) return [];
       if (error instanceof ApiError && error.code === "unauthorized") this.#awaitToken(error);
       else if (!(error instanceof QuorateError) || (error instanceof ApiError && !error.retryable)) throw error;
+      else if (burst && performance.now() - since >= BURST_OUTAGE_MAX) throw error;
       else onOutage(error);
       await pause(RETRY_DELAY);
       return [];

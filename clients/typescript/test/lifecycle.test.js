@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { json } from "node:stream/consumers";
 import { after, before, test } from "node:test";
 
-import { App, Client, Worker } from "quorate";
+import { ApiError, App, Client, Worker } from "quorate";
 
 import { startProgram } from "./program.js";
 import { freePort, listen, startClosedServer, until } from "./server.js";
@@ -143,4 +143,32 @@ test("adds behind unanswered requests don't wait for several timeouts", async (c
   const own = await mocked(context, () => undefined, { timeoutMs: 200 });
   const outcomes = await Promise.allSettled(Array.from({ length: 1000 }, () => own.add(1)));
   assert.match(String(outcomes.at(-1).reason), /^OutcomeUnknown: timed out behind an earlier request/);
+});
+
+test("a burst waits for a rate limit, but not for jobs without a task", { timeout: 60_000 }, async () => {
+  const app = new App({ onWarning() {} });
+  for (let n = 0; n <= 100; n++) app.task(`t${n}`, () => 1, { queue: "rated" });
+  await client.setQueue("rated", { ratePerSecond: 10 });
+  for (const [type, count] of [["gone", 300], ["t0", 12]]) await client.addAll(Array(count).fill(1), { queue: "rated", type });
+  await app.run({ burst: true });
+  assert.equal(await client.count({ queue: "rated", state: "completed" }), 12);
+});
+
+test("a long outage ends a burst, and a bad livenessFile any worker", { timeout: 30_000 }, async (context) => {
+  const now = performance.now.bind(performance);
+  const onWarning = () => context.mock.method(performance, "now", () => now() + 30_000);
+  const offline = new Client({ addresses: `127.0.0.1:${await freePort()}`, patienceMs: 0, onWarning });
+  await assert.rejects(new Worker("a", () => 1, { client: offline, burst: true }).run(), /can't connect/);
+  await assert.rejects(new Worker("a", () => 1, { livenessFile: "missing/alive" }).run(), /existing, writable folder/);
+});
+
+test("a timeout into an unreadable queue reaches onError, and a stuck onError warns", async (context) => {
+  const warnings = [];
+  const own = new Client({ onWarning: (line) => warnings.push(line), onError: () => new Promise(() => {}) });
+  const call = own.call.bind(own);
+  own.call = (method, ...rest) => (method === "GET" ? Promise.reject(new ApiError({ code: "not_found" })) : call(method, ...rest));
+  await client.setQueue("moved", { deadLettersTo: "dead", deadLettersAfter: 1 });
+  await client.add(1, { queue: "moved", runMaxMs: 1000 });
+  start(context, new Worker("moved", ({ signal }) => new Promise((resolve) => { signal.onabort = () => resolve(); }), { client: own }));
+  await until("it warns", () => warnings.some((line) => line.includes("`onError` is still running")));
 });

@@ -46,6 +46,7 @@ test("a misspelling or another library's name throws with the right name", () =>
     [() => send.add(1, { backoff: { initial_ms: 1 } }), /use initialMs/],
     [() => send.add(1, { dependsOn: { id: "gone" } }), /`dependsOn` names gone/],
     [() => send.add("send", {}, { delay: 1 }), /no job name/],
+    [() => send.add(1, 5000), /delayMs: 5000/],
     [() => send.delay(1), /task\.add/],
     [() => client.add("send", { to: "a" }), /without a job name/],
     [() => client.addBatch([{ data: 1 }]), /payload/],
@@ -75,7 +76,7 @@ test("whatever else release 0.5 accepted works, and warns once", (context) => ap
     [() => new App({ logs: "true" }), /must be of type boolean/],
     [() => new App().task("a", work, { timeZone: "UTC" }), /ignores timeZone without cron/],
     [() => send.add(1, { type: "other" }), /ignores the options type/],
-    [() => send.add(1, 5000), /second argument/],
+    [() => send.add(1, 5), /second argument/],
     [() => send(1, { delayMs: 1 }), /runs it now/],
     [() => data.add({ to: "a" }), /\(data, job\)/],
     [() => { const running = app.run({ concurency: 1 }); running.on?.(); return assert.rejects(running); }, /onError/],
@@ -89,6 +90,7 @@ test("whatever else release 0.5 accepted works, and warns once", (context) => ap
     mock.resetCalls();
   }
   await Promise.all([1, 2].map(send.add));
+  await Promise.all(Array.from(Array(1001).fill(1), send.add));
 }));
 
 test("a worker that is never run says so", async (context) => {

@@ -15,7 +15,7 @@ from ._flags import add_worker_flags, worker_options
 from ._options import advice_for
 from ._version import VERSION
 from .app import App
-from .errors import NotPermitted
+from .errors import QuorateError
 
 #: Celery's short flags.
 _SHORT_FLAGS = {"-c": "concurrency", "-P": "concurrency", "-Q": "queues", "-X": "exclude_queues", "-l": "log_level"}
@@ -57,11 +57,12 @@ def main() -> None:
     if given.reload:
         reload([sys.executable, "-m", "quorate", *(it for it in words if it != "--reload")])
         return
+    app = find(given.app)
     try:
-        find(given.app).run(**worker_options(vars(given)))
+        app.run(**worker_options(vars(given)))
     except KeyboardInterrupt:
         sys.exit(130)
-    except NotPermitted as refusal:
+    except QuorateError as refusal:
         sys.exit(f"quorate: {refusal}")
 
 

@@ -1,9 +1,8 @@
-"""Lets a supervisor report the jobs that a dead worker process was running."""
+"""Lets a supervisor report the jobs that a dead worker process was running, and a worker those that timed out."""
 
 from __future__ import annotations
 
 import marshal
-import multiprocessing
 import time
 from contextlib import suppress
 from contextvars import Context
@@ -11,6 +10,7 @@ from typing import Any
 
 from ._clock import monotonic
 from ._context import _current
+from ._failure_hooks import HookThread
 from ._handles import AsyncClaimed
 from ._hooks import surround
 from ._io import run
@@ -19,8 +19,8 @@ from ._timeouts import with_timeout
 from .client import Claimed
 from .errors import QuorateError
 
-#: The fields of a claim that identify an attempt, and a size that they always fit into.
-_FIELDS, _RECORD_BYTES = ("work_id", "token", "work_type", "queue", "attempt", "max_attempts"), 1024
+#: The fields of a claim that are recorded, and the size of a record. A payload that doesn't fit is left out.
+_FIELDS, _RECORD_BYTES = ("work_id", "token", "work_type", "queue", "attempt", "max_attempts", "payload"), 16 << 10
 #: How long a report waits for the servers to end the attempts, and how often it asks them, s.
 _OUTCOME_TIMEOUT, _POLL_INTERVAL = 5.0, 0.2
 
@@ -33,6 +33,8 @@ class RunningJobs:
     """The running jobs of a worker process, in memory that its parent shares. Writing needs no system call."""
 
     def __init__(self, size: int) -> None:
+        import multiprocessing  # It takes a while, and only supervisors need it.
+
         self._memory: Any
         try:
             self._memory = multiprocessing.RawArray("c", size * _RECORD_BYTES)
@@ -44,7 +46,13 @@ class RunningJobs:
     def add(self, job: AsyncClaimed) -> None:
         """Record that a job starts."""
         if self._free:
-            record = marshal.dumps([*map(job._raw.get, _FIELDS)])
+            values = [*map(job._raw.get, _FIELDS)]
+            try:
+                record = marshal.dumps(values)
+            except ValueError:  # The payload is nested too deeply.
+                record = b""
+            if not 0 < len(record) <= _RECORD_BYTES:
+                record = marshal.dumps(values[:-1])
             self._offsets[job.token] = at = self._free.pop()
             self._memory[at : at + len(record)] = record
 
@@ -59,7 +67,7 @@ class RunningJobs:
         found = []
         for at in range(0, len(self._memory), _RECORD_BYTES):
             with suppress(EOFError, TypeError, ValueError):  # The record is free, or half written.
-                found.append(dict(zip(_FIELDS, marshal.loads(self._memory[at : at + _RECORD_BYTES]), strict=True)))
+                found.append(dict(zip(_FIELDS, marshal.loads(self._memory[at : at + _RECORD_BYTES]), strict=False)))
         return found
 
 
@@ -67,7 +75,9 @@ def report_crash(app: Any, claims: list[dict[str, Any]], how: str, *, is_expecte
     """Report one error for each interrupted job, or else one for the process, unless its exit was expected."""
     deadline, message = monotonic() + _OUTCOME_TIMEOUT, f"the worker process {how}"
     jobs = [job for it in claims if (job := _interrupted(app.client._client, it, deadline))]
+    hooks = HookThread()
     for job in jobs:
+        job._hook_thread = hooks
         Context().run(_report, app, job, WorkerCrashed(message))
     if not (jobs or is_expected):
         error = WorkerCrashed(message)
@@ -76,6 +86,17 @@ def report_crash(app: Any, claims: list[dict[str, Any]], how: str, *, is_expecte
         log_for(None).error("%s while no job was running", message, exc_info=error)
     for tracer in app._tracers.values():
         tracer.flush()
+    hooks.end()
+    hooks.flush()
+
+
+def report_if_moved(client: Any, job: AsyncClaimed, lost_at: float) -> None:
+    """Log a timeout as final if the queue's settings have made it so. Call this in the job's log thread."""
+    error, deadline = TimeoutError(f"{job.type}: the time limit (`run_max`) was reached"), lost_at + _OUTCOME_TIMEOUT
+    found = _interrupted(client, dict(job._raw), deadline) if monotonic() < deadline else None
+    if found and found._was_last_attempt:
+        job._was_last_attempt, job._log_thread = True, None
+        log_failure(job, "exceeded its run_max", error)
 
 
 def _interrupted(client: Any, claim: dict[str, Any], deadline: float) -> AsyncClaimed | None:
@@ -94,6 +115,8 @@ def _interrupted(client: Any, claim: dict[str, Any], deadline: float) -> AsyncCl
             if end or monotonic() > deadline:
                 break
             time.sleep(_POLL_INTERVAL)
+        else:
+            job._was_last_attempt = True  # It has moved to a queue that the access token can't read.
     return job
 
 
@@ -104,9 +127,10 @@ def _report(app: Any, job: AsyncClaimed, error: WorkerCrashed) -> None:
     error.__traceback__ = None
     if job._is_final(error):
         if on_crash := getattr(app, "_on_crash", None):
-            job._on_final_failure += (lambda _: on_crash(claimed),)
-        job._on_final_failure += (lambda _: app._report_failure(job.job, error),)
+            job._failure_hooks += (lambda _: on_crash(claimed),)
+        job._failure_hooks += (lambda _: app._report_failure(job.job, error),)
         log_failure(job, "crashed", error)
     else:
         context = job._log_context or Context()
-        context.run(log_for(job).error, "job %s (%s) crashed, and will be retried: %s", job.id, job.type, error)
+        outlook = "has attempts left" if job._max_attempts else "will be retried"  # The servers may not have told.
+        context.run(log_for(job).error, "job %s (%s) crashed, and %s: %s", job.id, job.type, outlook, error)

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from ._context import running_job
 from .errors import Refuse, Retry, StepFailed
 
 #: How much of an error is reported, characters.
@@ -29,6 +30,13 @@ def failure(error: BaseException, masked: Callable[[str], str]) -> dict[str, Any
     if isinstance(error, Refuse):
         return {"error": as_text(str(error)), "retry": False}
     return {"error": described(error, masked), "retry": not is_refusal(error)}
+
+
+def async_step_advice(name: str) -> str:
+    """Return the message for an `async` function in a blocking `step`."""
+    if isinstance(payload := getattr(running_job(), "payload", None), dict) and "django_task" in payload:
+        return f"step {name!r} is `async`, but the steps of a Django task block; pass `async_to_sync(function)` to `step`"
+    return f"step {name!r} is `async`, so the job's function must be `async`, too"
 
 
 def is_refusal(error: BaseException) -> bool:

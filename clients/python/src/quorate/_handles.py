@@ -16,6 +16,7 @@ from typing import Any, NoReturn, ParamSpec, Protocol, Self, TypeVar, overload
 
 from ._clock import monotonic
 from ._context import running_job
+from ._failure_hooks import HookThread
 from ._failures import as_text, described, failure, is_refusal
 from ._heartbeat import BUSY
 from ._ids import new_id
@@ -136,6 +137,9 @@ class AsyncClaimed:
     _log_context: Context | None = None
     _on_final_failure: tuple[Callable[[BaseException], object], ...] = ()
     _error_text: str | None = None
+    #: The program's own listeners, which may be slow, and the thread that runs them after the log line.
+    _failure_hooks: tuple[Callable[[BaseException], object], ...] = ()
+    _hook_thread: HookThread | None = None
     #: Also set by integrations: the listeners for the errors of a workflow's steps.
     _on_step_error: tuple[Callable[[str, BaseException], object], ...] = ()
     #: Made by its first step, checkpoint or wait.

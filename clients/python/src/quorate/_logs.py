@@ -83,16 +83,22 @@ def log_failure(job: Any, what: str, error: BaseException) -> None:
         log_for(job).warning("job %s (%s) %s: %s", job.id, job.type, what, text)
         return
 
-    def write() -> None:
-        shown = without_tokens(job, error)
-        for listener in job._on_final_failure:
+    def notify(listeners: Any, shown: BaseException) -> None:
+        for listener in listeners:
             try:
                 listener(shown)
             except Exception:
                 log_for(job).exception("job %s: an integration couldn't report the failure", job.id)
+
+    def write() -> None:
+        notify(job._on_final_failure, shown := without_tokens(job, error))
         log_for(job).error(
             "job %s (%s) %s, and won't be retried: %s", job.id, job.type, what, text.partition("\n")[0], exc_info=shown
         )
+        if job._hook_thread is None:
+            notify(job._failure_hooks, shown)
+        elif job._failure_hooks:
+            job._hook_thread.add(job, lambda: context.copy().run(notify, job._failure_hooks, shown))
 
     context = copy_context() if job._log_context is None else job._log_context.copy()
     if job._log_thread is None:

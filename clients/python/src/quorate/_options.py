@@ -21,7 +21,7 @@ _REPLACED = {
     "max_attempts": "max_retries retries retry attempts tries max_tries retry_kwargs retry_policy retry_for",
     "backoff": "retry_backoff retry_backoff_max retry_jitter default_retry_delay retry_delay min_backoff max_backoff",
     "id": "task_id job_id work_id",
-    "type": "name task_name actor_name work_type shadow",
+    "type": "name task task_name actor_name work_type shadow",
     "queue": "queue_name routing_key exchange",
     "priority": "at_front lifo prio",
     "tags": "headers",

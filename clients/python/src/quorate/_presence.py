@@ -53,9 +53,7 @@ async def keep_touching(file: Path) -> None:
 async def check_queues(client: AsyncClient, named: Sequence[str], used: Sequence[str]) -> None:
     """Warn of the named queues that no task uses and the cluster doesn't have."""
     with suppress(QuorateError, KeyError, ValueError):  # Claims report outages and invalid names.
-        if missing := [name for name in named if name not in used and await client.queue(name) is None]:
-            with suppress(QuorateError):
-                used = [*used, *(it["queue"] for it in await client._pages("/queues", "queues", limit=1000))]
-            for name in (it for it in missing if it not in used):
+        for name in named:
+            if name not in used and await client.queue(name) is None:
                 hint = f"; did you mean {meant!r}?" if (meant := closest(name, used)) else ""
                 log.warning("queue %r doesn't exist yet%s", name, hint)

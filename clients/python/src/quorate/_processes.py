@@ -33,7 +33,7 @@ from .worker import Worker, _WorkerRun
 _POLL_INTERVAL = 0.5
 #: How long a process has to requeue its jobs, or to end after its last one, s.
 _EXIT_TIMEOUT = 5.0
-#: How long an exiting supervisor waits for a crash report, s, and how many reports may run at once.
+#: How long an exiting supervisor waits for crash reports, s, and how many reports may run at once.
 _REPORT_TIMEOUT, _REPORTS_MAX = 10.0, 64
 #: A process that exits after this long is restarted without a backoff, s.
 _STABLE_AFTER = 10.0
@@ -92,8 +92,9 @@ class Supervisor:
             finally:
                 for child in self._children:
                     child.kill(_EXIT_TIMEOUT)
+            deadline = monotonic() + _REPORT_TIMEOUT
             for report in self._reports:
-                report.join(_REPORT_TIMEOUT)
+                report.join(deadline - monotonic())
         if self._refusal is not None:
             raise self._refusal
 
@@ -162,7 +163,7 @@ class Supervisor:
         lived = monotonic() - child.began_at
         self._backoff = min(max(self._backoff * 2, _BACKOFF_MIN), _BACKOFF_MAX) if lived < _STABLE_AFTER else 0.0
         self._next_at = monotonic() + self._backoff
-        log.warning("worker process %d %s; restarting in %.1f s", child.process.pid, _described(code), self._backoff)
+        log.warning("worker process %d %s; restarting in %.1f s", child.process.pid, _described(child, code), self._backoff)
         if not child.has_app:
             self._report(child, code)
 
@@ -171,16 +172,18 @@ class Supervisor:
         self._reports = [it for it in self._reports if it.is_alive()]
         if len(self._reports) < _REPORTS_MAX:
             is_expected = child.is_exiting or self._ends_at is not None
-            report = partial(report_crash, self._app, child.jobs.read(), _described(code), is_expected=is_expected)
+            report = partial(report_crash, self._app, child.jobs.read(), _described(child, code), is_expected=is_expected)
             self._reports.append(threading.Thread(target=report, name="quorate-crash", daemon=True))
             self._reports[-1].start()
 
 
-def _described(code: int) -> str:
+def _described(child: _WorkerProcess, code: int) -> str:
     """Say how a process has exited."""
     if code >= 0:
         return f"exited with code {code}"
     name = next((it.name for it in signal.Signals if it == -code), f"signal {-code}")
+    if child.is_overdue and name == "SIGKILL":
+        return "was killed, because a job blocked it beyond its run_max"
     return f"was killed by {name}" + (" (out of memory?)" if name == "SIGKILL" else "")
 
 
@@ -208,6 +211,8 @@ class _WorkerProcess:
         self.refusal: QuorateError | None = None
         #: Whether it has announced its exit, and so has reported the cause itself.
         self.is_exiting = False
+        #: Whether one of its functions has outlasted its time limit.
+        self.is_overdue = False
         self.jobs = RunningJobs(options["concurrency"])
         #: What it has resolved. Later processes start with that, because DNS may be down by then.
         self.addresses: KnownAddresses = {}
@@ -266,10 +271,12 @@ class _ChildRun(_WorkerRun):
         super().__init__(worker, jobs_max)
         self._running_jobs, self._status_pipe = jobs, status_pipe
 
-    def announce_exit(self) -> None:
+    def announce_exit(self, *, is_overdue: bool = False) -> None:
         """Keep the supervisor from reporting a crash."""
         with suppress(OSError):  # The parent may have died.
             self._status_pipe.send(("is_exiting", True))
+            if is_overdue:
+                self._status_pipe.send(("is_overdue", True))
 
     async def _call(self, job: AsyncClaimed, begun: float) -> tuple[Any, BaseException | None] | None:
         self._running_jobs.add(job)
@@ -280,7 +287,7 @@ class _ChildRun(_WorkerRun):
 
     def _forward_overdue(self, token: int) -> None:
         self._running_jobs.remove(token)
-        self.announce_exit()
+        self.announce_exit(is_overdue=True)
         super()._forward_overdue(token)
 
     async def _clean_up(self, *more: WorkerHook) -> None:

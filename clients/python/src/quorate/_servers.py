@@ -87,6 +87,11 @@ class Settings:
             urls = tuple(url.replace("http://", "https://", 1) for url in urls)
         return cls(urls, token, trust, timeout, patience)
 
+    @property
+    def shown_urls(self) -> list[str]:
+        """The addresses, with the scheme that connections really use."""
+        return [it.replace("http://", "https://") if self.trust.pin_for(self.token.current) else it for it in self.urls]
+
     def in_force(self) -> Settings:
         """Return these settings, or within a test those for its own server."""
         if (address := _testing.address) is None:
@@ -348,7 +353,7 @@ class ServerPool:
             limit = deadline if was_reached or is_resolving else min(deadline, resolved_at + self._settings.patience)
             pause = 0 if is_unavailable and self._has_another(server) else backoff
             if monotonic() + max(pause, _BACKOFF_MIN) > limit or (len(wrong) == len(self._servers) and not is_resolving):
-                raise self._failure(last, was_sent)
+                raise self._failure(last, was_sent, begun)
             # A long poll retries for most of a minute before it raises.
             if waits and monotonic() > (warns_at := warns_at or monotonic() + self._settings.patience):
                 log.warning("%s %s keeps failing, retrying: %s", method, path, last)
@@ -357,15 +362,15 @@ class ServerPool:
             await self._io.sleep(pause)
             backoff = min(backoff * 2, _BACKOFF_MAX)
 
-    def _failure(self, last: Exception | None, was_sent: bool) -> Exception:
+    def _failure(self, last: Exception | None, was_sent: bool, begun: float) -> Exception:
         if was_sent:
             return OutcomeUnknown(f"timed out, and the call may have been applied: {last or 'no response'}")
         if isinstance(last, ApiError):
             return last
-        urls = ", ".join(self._settings.urls)
-        if self._settings.trust.pin_for(self._settings.token.current):
-            urls = urls.replace("http://", "https://")
+        urls = ", ".join(self._settings.shown_urls)
         advice = "; is `queue dev` or your cluster running, and is QUEUE_ADDR set to it?"
+        if any(it.responded_at > max(begun, monotonic() - _FAILURE_COOLDOWN) for it in self._servers):
+            advice = "; a server has responded, so the cluster may have no quorum: check `queue status`"
         return Unreachable(
             f"can't connect to {urls}: {last or 'timed out'}{'' if isinstance(last, WrongServerError) else advice}"
         )

@@ -16,6 +16,7 @@ from typing import Any
 
 from ._clock import monotonic
 from ._equality import difference
+from ._failures import async_step_advice
 from ._fenced_calls import WAITS, FencedCalls, HeldJob
 from ._json import encoded
 from ._logs import log_for
@@ -107,7 +108,7 @@ class Steps:
             if inspect.isawaitable(value := self._call_on_loop(name, function) if is_async else function()):
                 if not is_async:
                     getattr(value, "close", lambda: None)()
-                    raise TypeError(f"step {name!r} is `async`, so the job's function must be `async`, too")
+                    raise TypeError(async_step_advice(name))
                 value = await value
         except BaseException as error:
             if isinstance(error, Exception):

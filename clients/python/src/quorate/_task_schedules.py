@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable, Mapping
-from pathlib import Path
+import threading
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 
 from ._logs import log
 from .client import Client
 from .errors import ApiError, NotPermitted, OutcomeUnknown, QuorateError, Unreachable
 from .schedules import Schedule, ScheduleOptions
+
+#: How long the start and the end of a worker wait for its schedules, s.
+_WAIT_MAX = 3.0
 
 
 def is_scheduled(options: ScheduleOptions) -> bool:
@@ -17,12 +20,37 @@ def is_scheduled(options: ScheduleOptions) -> bool:
     return options.get("cron") is not None or options.get("every") is not None
 
 
-def set_schedules(client: Client, tasks: Mapping[str, ScheduleOptions], liveness_file: Path | None = None) -> None:
+@contextmanager
+def setting_schedules(client: Client, tasks: Mapping[str, ScheduleOptions]) -> Iterator[None]:
+    """Set the schedules before a block, or in an outage while it runs. A late error is logged, and raised after the block."""
+    started, ended = threading.Event(), threading.Event()
+    errors: list[Exception] = []
+
+    def work() -> None:
+        try:
+            set_schedules(client, tasks, ended)
+        except Exception as error:
+            errors.append(error)
+            if started.is_set():
+                log.exception("can't set the schedules of the tasks")
+
+    (thread := threading.Thread(target=work, name="quorate-schedules", daemon=True)).start()
+    try:
+        thread.join(_WAIT_MAX)
+        started.set()
+        if not errors:
+            yield
+            thread.join(_WAIT_MAX)
+    finally:
+        ended.set()
+    if errors:
+        raise errors[0]
+
+
+def set_schedules(client: Client, tasks: Mapping[str, ScheduleOptions], ended: threading.Event | None = None) -> None:
     """Set the schedules of tasks, given by their names. Raises `NotPermitted` if the servers refuse the token altogether."""
-    touch: Callable[[], None] = liveness_file.touch if liveness_file else lambda: None
     for name, options in tasks.items():
         while is_scheduled(options):
-            touch()
             try:
                 _set(client, name, options)
                 break
@@ -30,8 +58,8 @@ def set_schedules(client: Client, tasks: Mapping[str, ScheduleOptions], liveness
                 if isinstance(error, ApiError) and not error.retryable:
                     raise
                 log.warning("can't set the schedule of %s, retrying: %s", name, error)
-                time.sleep(1)
-    touch()
+                if (ended or threading.Event()).wait(1):
+                    return
     try:
         schedules = client.schedules()
     except QuorateError:

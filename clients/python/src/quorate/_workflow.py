@@ -13,7 +13,7 @@ from math import inf
 from typing import Any, NoReturn
 
 from ._clock import monotonic
-from ._failures import described, step_error
+from ._failures import async_step_advice, described, step_error
 from ._fenced_calls import HeldJob
 from ._io import run
 from ._json import encoded
@@ -278,7 +278,7 @@ class Workflow(Steps):
         if self.scheduler.sequencer is None:
             if inspect.isawaitable(value := function()):
                 getattr(value, "close", lambda: None)()
-                self._abort(Refuse(f"step {name!r} is `async`, so the job's function must be `async`, too"))
+                self._abort(Refuse(async_step_advice(name)))
             return value
         if len(self.scheduler.sequencer.pending) == 1:
             value = function()

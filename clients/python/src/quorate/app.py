@@ -12,7 +12,7 @@ import time
 import warnings
 from collections import Counter
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from importlib import import_module
 from inspect import Parameter
 from typing import Any, Generic, ParamSpec, Protocol, Self, TypeVar, Unpack, cast, overload
@@ -33,7 +33,7 @@ from ._options import advice_for, check_options, checks_options, points_to, warn
 from ._output_capture import capture_output
 from ._results import text_of
 from ._signatures import bound, by_parameter, kind_of, signature_of
-from ._task_schedules import is_scheduled, set_schedules
+from ._task_schedules import is_scheduled, setting_schedules
 from ._tracing import Tracer, with_trace_tags
 from ._validation import problem_of
 from ._values import ValueCodec
@@ -53,8 +53,8 @@ F = TypeVar("F", bound=Callable[[Job, BaseException], object])
 
 #: The longest delay of a job without a task, s, and for how many missing tasks the releases are counted.
 _UNKNOWN_DELAY_MAX, _UNKNOWN_TYPES_MAX = 60, 1000
-#: How long an `async` failure hook is awaited, s.
-_FAILURE_HOOK_TIMEOUT = 60
+#: How long an `async` failure hook is awaited, and after how long an event loop counts as blocked, s.
+_FAILURE_HOOK_TIMEOUT, _BLOCKED_AFTER = 60, 0.5
 _TASK_OPTIONS = (*ScheduleOptions.__annotations__, "workflow")
 _DEFINITION_OPTIONS = set(_TASK_OPTIONS) - JobOptions.__annotations__.keys()
 _WORKER_OPTIONS = ("queues", "exclude_queues", "concurrency", "drain", "burst", "log_level", "liveness_file")
@@ -165,6 +165,8 @@ class Task(Generic[P, R, C]):
     def options(self, **options: Unpack[JobOptions]) -> Self:
         """Return the task with other options for its jobs: `send.options(delay=60).add("a@example.org")`."""
         for name in options:
+            if name in ("cron", "every") and options.get(name) not in (None, self._options.get(name)):
+                raise TypeError(f"`{name}` belongs in `@app.task(…)` or `set_schedule`; in `options(…)`, it schedules nothing")
             if name in _DEFINITION_OPTIONS:
                 warn_ignored(name, "it belongs in `@app.task(…)`, not in `options(…)`")
             elif name not in JobOptions.__annotations__:
@@ -541,6 +543,11 @@ class App:
     def on_failure(self, hook: F) -> F:
         """Call a plain or `async` function with the job and the exception when a job fails and won't be retried."""
         refuse_generator(hook)
+        try:
+            with suppress(ValueError):  # A builtin may have no signature.
+                inspect.signature(hook, follow_wrapped=False).bind(None, None)
+        except TypeError as error:
+            raise TypeError(f"an on_failure hook must take `(job, error)`: {error}") from None
         self._on_failure.add(hook, self._module_load())
         return hook
 
@@ -633,15 +640,15 @@ class App:
         options |= {"queues": queues, "exclude_queues": exclude_queues, "concurrency": concurrency, "drain": drain}
         options |= {"burst": burst, "log_level": log_level, "liveness_file": liveness_file}
         worker = self.worker(**options)
-        set_schedules(self.client, {name: task._options for name, task in self._tasks.items()}, worker._liveness_file)
-        if processes is None:
-            # A notebook has an event loop, and more to lose than a worker.
-            worker._owns_process = threading.current_thread() is threading.main_thread() and not has_loop()
-            worker.run()
-        else:
-            from ._processes import Supervisor
+        with setting_schedules(self.client, {name: task._options for name, task in self._tasks.items()}):
+            if processes is None:
+                # A notebook has an event loop, and more to lose than a worker.
+                worker._owns_process = threading.current_thread() is threading.main_thread() and not has_loop()
+                worker.run()
+            else:
+                from ._processes import Supervisor
 
-            Supervisor(self, processes, options, jobs_per_process).run()
+                Supervisor(self, processes, options, jobs_per_process).run()
 
     def _outline(self) -> list[str]:
         """Name its tasks, their variables and its hooks, which another process must find, too."""
@@ -732,8 +739,15 @@ class _AppWorker(Worker):
         if self._app.logs:
             job._captures = True
         if self._app._on_failure.all:
-            job._on_final_failure += (lambda error: self._app._report_failure(job.job, error, job._loop),)
+            job._failure_hooks += (functools.partial(self._report_failure, job),)
         return self._app._function_for(job)
+
+    def _report_failure(self, job: AsyncClaimed, error: BaseException) -> None:
+        if (loop := job._loop) and job._has_timed_out:
+            # If the task blocks the event loop, the process is about to be killed, and `async` hooks need another loop.
+            loop.call_soon_threadsafe((runs := threading.Event()).set)
+            loop = loop if runs.wait(_BLOCKED_AFTER) else None
+        self._app._report_failure(job.job, error, loop)
 
 
 def _names(queues: Sequence[str]) -> list[str]:

@@ -7,6 +7,7 @@ import atexit
 import functools
 import inspect
 import logging
+import math
 import os
 import sys
 import threading
@@ -22,7 +23,9 @@ from typing import Any, Unpack
 from ._background import POLL_INTERVAL
 from ._clock import monotonic
 from ._context import _current
+from ._crashes import report_if_moved
 from ._django_caches import Caches, restore_caches, save_caches
+from ._failure_hooks import HookThread
 from ._failures import failure
 from ._gevent import isolate_event_loops
 from ._handles import AsyncClaimed
@@ -47,8 +50,12 @@ from .jobs import Ability, JobOptions, Seconds, check_ability, milliseconds
 TYPES_MAX = 100
 #: How long one claim waits for jobs, s.
 _CLAIM_WAIT = 20.0
-#: The same for a `burst` worker while it has jobs, s.
-_BURST_WAIT = 0.2
+#: The same for a `burst` worker while it has jobs, and before it exits, s.
+_BURST_WAIT, _BURST_LAST_WAIT = 0.2, 1.5
+#: After this many jobs without a task, a burst claims only known types. Until then, Django may find tasks by importing them.
+_BURST_UNKNOWN_MAX = 20
+#: How long a worker, or a burst, waits for its first job before it checks the names of its queues, s.
+_QUEUE_CHECK_AFTER, _BURST_QUEUE_CHECK_AFTER = 5.0, 1.0
 #: How long the first claim waits for the heartbeat process, and how long unsaved outcomes may delay the end of a drain, s.
 _HEARTBEAT_TIMEOUT, _FLUSH_TIMEOUT = 2.0, 1.0
 #: The most queues, and the most tasks, in the startup line.
@@ -69,7 +76,7 @@ _REPORTS_MAX = 512
 _GATHER_WINDOW = 0.005
 #: The pause after a claim or a report that failed, s.
 _RETRY_DELAY = 1.0
-#: When claims have failed for this long, s, an error is logged once.
+#: When claims have failed for this long, s, an error is logged once, or a burst ends.
 _OUTAGE_AFTER = 30.0
 #: How long a worker whose token is refused waits for another in its file, s. A token's name is free only once it is revoked.
 _TOKEN_ROTATION_TIMEOUT = 3.0
@@ -137,6 +144,8 @@ class Worker:
         self._adder = Client._of(self._client)
         self._queues = queues
         self._burst, self._liveness_file = burst, Path(liveness_file).absolute() if liveness_file else None
+        if (file := self._liveness_file) and not os.access(file if file.exists() else file.parent, os.W_OK):
+            raise QuorateError(f"can't write the liveness file {file}; choose a path in an existing, writable folder")
         #: The types of jobs that it has functions for. Empty means all.
         self._types = [types] if isinstance(types, str) else list(types or ())
         self._claims: dict[str, Any] = {"types": types, "lease": lease, **ability}
@@ -184,7 +193,7 @@ class Worker:
             return ", ".join(map(str, names[:_NAMES_MAX])) + more or "(all)"
 
         return (
-            f"worker {self._client.node_id} started; servers: {listed(self._client._servers.in_force().urls)}; "
+            f"worker {self._client.node_id} started; servers: {listed(self._client._servers.in_force().shown_urls)}; "
             f"queues: {listed(self._queues)}; tasks: {listed(self._types)}; concurrency: {self._concurrency}"
         )
 
@@ -239,8 +248,8 @@ class _WorkerRun:
         self._is_stopping = self._has_given_up = False
         #: The access token that was last refused, and since when.
         self._refused: tuple[Secret, float] | None = None
-        #: Why the run ends, if that is its token.
-        self._refusal: ApiError | None = None
+        #: Why the run ends, if that is its token, or an outage during a burst.
+        self._refusal: QuorateError | None = None
         #: Whether it ends because of functions that outlast their time limits.
         self._is_stuck = False
         self._leases = self._client._leases.get()
@@ -254,6 +263,7 @@ class _WorkerRun:
         self._threads = ThreadPool()
         #: Logs errors. Their handlers may send mail or use Django's database, which must not happen on the event loop.
         self._log_thread: SerialThread
+        self._hook_thread: HookThread
         #: Django's cache connections: those of each thread, and the idle connections of `async` functions.
         self._thread_caches: dict[int, Caches] = {}
         self._idle_caches: list[Caches] = []
@@ -276,6 +286,9 @@ class _WorkerRun:
         self._overdue: set[asyncio.Task[None]] = set()
         #: The types that the next claims ask for, so that no number of jobs without a task can starve the others.
         self._preferred_types: list[str] = []
+        #: How many jobs had no task, how many claims got no job, and how many of those in a row while a burst was idle.
+        self._unknown_jobs = self._empty_claims = self._idle_claims = 0
+        self._has_had_job = False
         self._announcer = Announcer(self._client)
         #: Tasks that are cancelled when the run ends.
         self._background: list[asyncio.Task[None]] = []
@@ -340,11 +353,16 @@ class _WorkerRun:
         for flush in self._worker._flushes():
             self._log_thread.submit(threading.Thread(target=flush, name="quorate-flush", daemon=True).start)
 
+    def _on_lost(self, job: AsyncClaimed, why: str, at_limit: bool) -> None:
+        job._lose(why, at_limit)
+        if at_limit and job._final_log is None:
+            self._log_thread.submit(functools.partial(report_if_moved, self._worker._adder._client, job, monotonic()))
+
     def _on_overdue(self, token: int) -> None:
         """Free the slot of a function that outlasts its time limit. Only the end of the process can end the function."""
         for task, job in [it for it in self._under_way.items() if it[1].token == token]:
             if job.lost in ("lost", "expired") and not job._has_timed_out:
-                job._lose(job.lost, at_limit=True)  # The limit wasn't known yet when the lease ended.
+                self._on_lost(job, job.lost, at_limit=True)  # The limit wasn't known yet when the lease ended.
             job._return()
             self._overdue.add(task)
             self._free(task)
@@ -377,7 +395,7 @@ class _WorkerRun:
         """Claim jobs and have them done, until told to stop."""
         self._loop = asyncio.get_running_loop()
         isolate_event_loops()
-        self._log_thread = SerialThread("quorate-log")
+        self._log_thread, self._hook_thread = SerialThread("quorate-log"), HookThread()
         self._worker._runs.add(self)
         self._is_stopping |= self._worker._stops_at_once and not self._worker._has_run
         self._worker._has_run = True
@@ -409,10 +427,12 @@ class _WorkerRun:
             self._worker._runs.discard(self)
             self._threads.end()
             self._log_thread.end()
+            self._hook_thread.end()
 
     async def _clean_up(self, *more: WorkerHook) -> None:
         timeout = _CLEANUP_TIMEOUT if self._overdue or self._has_given_up else None
         await asyncio.wait([asyncio.wrap_future(self._log_thread.submit(lambda: None))], timeout=timeout)
+        await self._threads.call(lambda: self._hook_thread.flush(timeout))
         output = [self._leases.flush_output] if self._leases.has_output else []
         await run_stop_hooks(
             [*self._worker._on_stop, *self._worker._flushes(), *output, *more], self._threads, timeout, self._worker._log_error
@@ -426,7 +446,7 @@ class _WorkerRun:
         try:
             self._background += [
                 asyncio.create_task(self._announcer.run(self._worker._concurrency)),
-                asyncio.create_task(check_queues(self._client, self._worker._queues, self._worker._task_queues)),
+                asyncio.create_task(self._check_queues()),
             ]
             deadline = monotonic() + _HEARTBEAT_TIMEOUT
             while not (is_watched.is_set() or self._is_stopping) and monotonic() < deadline:  # noqa: ASYNC110
@@ -463,6 +483,11 @@ class _WorkerRun:
             self._leave_all()
             for task in [*self._under_way, *self._overdue, *([claiming] if claiming else [])]:
                 task.cancel()
+
+    async def _check_queues(self) -> None:
+        await asyncio.sleep(_BURST_QUEUE_CHECK_AFTER if self._worker._burst else _QUEUE_CHECK_AFTER)
+        if not self._has_had_job:  # Without the scope `read`, the check leaves a refusal in the audit log.
+            await check_queues(self._client, self._worker._queues, self._worker._task_queues)
 
     async def _finish(self) -> None:
         """Wait for the jobs that are under way, and raise the reason for the end of the run, if there is one."""
@@ -565,6 +590,7 @@ class _WorkerRun:
         """Return the jobs of a claim, and have the heartbeat process watch them."""
         if not (jobs := self._client._handles(claim, items, self._leases)):
             return jobs
+        self._has_had_job = True
         # If something else than jobs keeps the event loop busy, no job would ever begin in time.
         is_starved = self._was_late and not self._has_begun
         self._start_timeout = self._start_timeout * 2 if is_starved else _START_TIMEOUT
@@ -573,10 +599,11 @@ class _WorkerRun:
         begins_by, held = now + self._start_timeout, []
         for job, slot in zip(jobs, self._leases.enter([job.token for job in jobs]), strict=True):
             job._slot, job._begins_by, job._loop, job._pauses = slot, begins_by, self._loop, self._pauses
-            job._log_thread = self._log_thread
+            job._log_thread, job._hook_thread = self._log_thread, self._hook_thread
             lease, runs_once = job._raw["lease_expires_in_ms"] / 1000, job._max_attempts == 1
             limit, is_strict = limits.get(job.type, 0), self._worker._is_replaced
-            held.append(((job.id, job.token, lease, now, slot, begins_by, limit, runs_once, is_strict), job._lose))
+            on_lost = functools.partial(self._on_lost, job)
+            held.append(((job.id, job.token, lease, now, slot, begins_by, limit, runs_once, is_strict), on_lost))
         self._leases.hold(held)
         return jobs
 
@@ -594,11 +621,17 @@ class _WorkerRun:
         claim = self._client._as_claim(self._worker._queues, **self._worker._claims) | {"max": most}
         since = self._failing_since = self._failing_since or monotonic()
         is_last = self._worker._burst and not (self._under_way or self._ready or self._reports)
-        waits = 0 if is_last else _BURST_WAIT if self._worker._burst else _CLAIM_WAIT
-        if types := self._preferred_types:
+        waits, lists = _BURST_LAST_WAIT if is_last else _BURST_WAIT if self._worker._burst else _CLAIM_WAIT, 1
+        if self._worker._burst and self._unknown_jobs >= _BURST_UNKNOWN_MAX:
+            if lists := math.ceil(len(self._worker._types) / TYPES_MAX):
+                claim["work_types"] = self._worker._types[self._empty_claims % lists :: lists]
+        elif types := self._preferred_types:
             claim["work_types"], self._preferred_types, waits, is_last = types[:TYPES_MAX], types[TYPES_MAX:], 0, False
         try:
-            if not await self._take(claim, lambda: self._client._claim(claim, waits)) and is_last:
+            is_empty = not await self._take(claim, lambda: self._client._claim(claim, waits))
+            self._empty_claims += is_empty
+            self._idle_claims = self._idle_claims + 1 if is_empty and is_last else 0
+            if self._idle_claims >= lists:
                 log.info("no job is ready; exiting (burst)")
                 self._is_stopping = True
             self._failing_since = None
@@ -607,6 +640,8 @@ class _WorkerRun:
                 self._on_refusal(error)
             elif isinstance(error, ApiError) and not error.retryable:
                 raise
+            elif self._worker._burst and monotonic() - since >= _OUTAGE_AFTER:
+                self._refusal, self._is_stopping = error, True
             else:
                 log.warning("can't claim jobs, retrying: %s", error)
                 if monotonic() - since >= _OUTAGE_AFTER:
@@ -643,6 +678,7 @@ class _WorkerRun:
             log_failure(job, f"failed after {lasted:.3f} s", failed)
         elif job._is_quiet:
             self._preferred_types = self._preferred_types or self._worker._types
+            self._unknown_jobs += 1
             self.jobs_left += 1
         elif log.isEnabledFor(logging.INFO):
             end = (job._steps and job._steps.calls.end) or ("was requeued" if job._was_released else "completed")

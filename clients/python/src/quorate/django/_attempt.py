@@ -59,7 +59,7 @@ def run_attempt(task: Any, job: AsyncClaimed, *, is_workflow: bool, shares_loop:
     if not job._is_replay_check:
         announce("task_started", result)
     # A timeout, a call of `fail` or the server may end the job, too.
-    job._on_final_failure += (surround([manage_connections], job)(announce_failure),)
+    job._failure_hooks += (surround([manage_connections], job)(announce_failure),)
     try:
         call = partial(_call, task, result, job, job._loop if shares_loop else None)
         value = job._begin_workflow().run(call) if is_workflow else call()
