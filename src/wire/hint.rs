@@ -34,7 +34,7 @@ const SHORT_FOR: [(&str, &str); 4] = [
     ("countdown", "delay_ms"),
     ("maxretries", "max_attempts"),
 ];
-/// Further names of Celery and BullMQ. Payloads use them too, so only errors mention them.
+/// Further names of other queues. Payloads use them too, so only errors mention them.
 const FOREIGN_NAMES: [(&[&str], &str); 7] = [
     (&["eta"], "run_at_ms"),
     (&["attempts", "retries", "retryfor"], "max_attempts"),
