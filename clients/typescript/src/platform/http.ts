@@ -57,7 +57,10 @@ const send: Platform["sendRequest"] = async (address, method, body, { accessToke
   if (accessToken !== undefined) headers["Authorization"] = `Bearer ${accessToken}`;
   return new Promise<HttpResponse>((resolve, reject) => {
     let isConnected = false;
-    const request = (isSecure ? https : http).request(url, { method, headers, signal, agent, lookup: lookupFor(isSecure) }, (incoming) => {
+    // Passing the URL and the signal to `request` would cost a fifth of a call's CPU time.
+    const [{ protocol, port }, hostname, path] = [url, url.hostname.replace(/^\[|\]$/g, ""), url.pathname + url.search];
+    const options = { protocol, hostname, port: Number(port) || undefined, path, method, headers, agent, lookup: lookupFor(isSecure) };
+    const request = (isSecure ? https : http).request(options, (incoming) => {
       const parts: Buffer[] = [];
       incoming.on("data", (part: Buffer) => parts.push(part));
       incoming.on("error", reject);
@@ -76,8 +79,16 @@ const send: Platform["sendRequest"] = async (address, method, body, { accessToke
       else if (isDistrusted) certificateError(url, error, pin).then(reject, reject);
       else reject(connectionFailure(url, error, pin));
     });
-    // Bun 1.3 reports no error for a request that is aborted. Node has by then.
-    request.on("close", () => { if (signal.aborted) setImmediate(reject, signal.reason); });
+    const abort = (): void => {
+      request.destroy(Object.assign(new Error("The operation was aborted", { cause: signal.reason }), { name: "AbortError", code: "ABORT_ERR" }));
+    };
+    request.on("close", () => {
+      signal.removeEventListener("abort", abort);
+      // Bun 1.3 reports no error for a request that is aborted. Node has by then.
+      if (signal.aborted) setImmediate(reject, signal.reason);
+    });
+    if (signal.aborted) abort();
+    else signal.addEventListener("abort", abort);
     request.end(body, onSent);
   });
 };
