@@ -86,6 +86,15 @@ def test_failure_hooks_see_only_the_last_attempt(app):
     assert seen == [(2, KeyError, True), (2, KeyError, False)]
 
 
+def test_an_idle_workers_job_is_running_before_the_long_poll_ends(app):
+    @app.task(queue="state", lease=600, max_attempts=1)
+    def is_running():
+        return until(lambda: app.client.get(quorate.current_job().id).state == "running", within=10)
+
+    with running(app.worker()):
+        assert is_running.add().result(30)
+
+
 def test_a_stop_before_the_first_run_is_remembered(app):
     job = app.task(queue="stopped", type="work")(lambda: None).add()
     (worker := app.worker(burst=True)).stop()

@@ -108,6 +108,13 @@ impl Leases {
         Lease { leases: self.clone(), token: work.token, lost }
     }
 
+    /// Like [`Leases::hold`], for a worker that doesn't call `start`: its job is `running` from the first heartbeat.
+    pub(crate) fn hold_running(&self, work: &GrantedWork) -> Lease {
+        let lease = self.hold(work);
+        self.held.change(|table| table.beat_early(work.token, now()));
+        lease
+    }
+
     /// Calls for news before the worker holds a job. Use this before each claim that waits, so that the servers also
     /// notice the death of a worker that was granted a job just before. Returns when the first such call has begun.
     pub async fn expect_jobs(&self) {

@@ -240,7 +240,7 @@ impl fmt::Debug for Claimed {
 
 impl Claimed {
     fn new(client: Coalescing, leases: &Leases, work: GrantedWork) -> Self {
-        let lease = leases.hold(&work);
+        let lease = leases.hold_running(&work);
         let (is_decided, is_settled, is_in_wait, has_saved) = Default::default();
         Self {
             claimed: Arc::new(ClaimedJobInner {

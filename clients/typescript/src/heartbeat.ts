@@ -58,7 +58,7 @@ export interface Lease {
   runState: RunStateSlot | undefined;
   /** It is extended no earlier: a call is under way that does so, or the last one failed just now. */
   notBefore: number;
-  /** When it gets an early heartbeat, because it may have been lost between two long polls. */
+  /** When it gets an early heartbeat: it may have been lost between two long polls, or be shown as `claimed`. */
   checkAt: number;
   progress?: { value: unknown; acknowledged: RunStateSlot | undefined };
 }
@@ -102,6 +102,7 @@ export class Heartbeater {
   #watchFrom = 0;
   #watchPause = 0;
   #watchedAt = -Infinity;
+  #beatenAt = -Infinity;
   #expectsJobs: RunStateSlot | false = false;
   #hadLongJob = false;
 
@@ -143,9 +144,10 @@ export class Heartbeater {
     }
     const now = performance.now();
     if (expectJobs !== undefined) this.#expect(expectJobs);
-    const checkAt = now - this.#watchedAt < RENEWAL_WINDOW ? now + LONG_POLL_AFTER : Infinity;
+    const mayBeLost = now - this.#watchedAt < RENEWAL_WINDOW;
     for (const [id, token, leaseMs, index = 0] of command.hold ?? []) {
       const [runState, endsAt] = [runStates && { runStates, index }, now + leaseMs];
+      const checkAt = Math.max(now + LONG_POLL_AFTER, mayBeLost ? 0 : this.#earlyBeatFrom(leaseMs));
       this.#leases.set(token, { id, token, leaseMs, heldAt: now, endsAt, limitAt: endsAt, runState, notBefore: 0, checkAt });
       if (runState !== undefined) this.#requeuer.add(id, token, runState);
     }
@@ -170,6 +172,12 @@ export class Heartbeater {
     this.#output.close();
     this.#closing.abort();
     clearTimeout(this.#timer);
+  }
+
+  /** A job is `running` from its first heartbeat, which an open poll doesn't send. A busy worker sends such a heartbeat only rarely. */
+  #earlyBeatFrom(leaseMs: number): number {
+    if (!this.#expectsJobs) return Infinity;
+    return this.#beatenAt < this.#watchedAt ? 0 : this.#beatenAt + Math.min(leaseMs * RENEW_FRACTION, LONG_POLL_MAX);
   }
 
   #expect(firstPoll: RunStateSlot | false): void {
@@ -207,7 +215,7 @@ export class Heartbeater {
   async #beat(): Promise<void> {
     this.#isBeating = true;
     this.#plan();
-    const now = performance.now();
+    const now = (this.#beatenAt = performance.now());
     const isSoon = (lease: Lease): boolean => dueAt(lease) - now < (lease.leaseMs * RENEW_FRACTION) / 2;
     const due = Array.from(this.#leases.values()).filter(isSoon).slice(0, ITEMS_MAX);
     const sentProgress = due.map((lease) => lease.progress);

@@ -77,6 +77,12 @@ test("the server lists a worker's concurrency and its clean stop", async (contex
   await until("it has stopped", async () => (await listed()).stopped);
 });
 
+test("an idle worker's job is running before the long poll ends", async (context) => {
+  const isRunning = async (job) => until("it runs", async () => (await client.get(job.id)).state === "running", 10_000);
+  start(context, new Worker("state", isRunning));
+  assert.ok(await (await client.add(1, { queue: "state", delayMs: 1000, leaseMs: 600_000, maxAttempts: 1 })).result());
+});
+
 test("a worker that is stopped as it starts doesn't wait for its heartbeat thread", { timeout: 9000 }, async (context) => {
   const worker = new Worker("a", () => 1);
   await Promise.all([start(context, worker)(), worker.client.close()]);

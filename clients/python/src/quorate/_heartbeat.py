@@ -154,6 +154,8 @@ class Heartbeater:
         self._lost: dict[int, _Lease] = {}
         self._commands: deque[Message | None] = deque()
         self._is_beating = False
+        #: The time of the last heartbeat during the current long poll.
+        self._beaten_at = -_NEVER
         self._output = OutputSender(access, lambda token: token in self._leases or token in self._lost)
         #: Guards all of these, and signals changes.
         self._changed = threading.Condition()
@@ -207,6 +209,10 @@ class Heartbeater:
             for fields in command.get("hold", ()):
                 lease = _Lease(*fields)
                 lease.ends_at, lease.due_at = lease.since + lease.seconds, lease.since + lease.seconds * _RENEW_FRACTION
+                if self._expects_jobs:
+                    # A job is `running` from its first heartbeat. A busy worker sends such an early one only rarely.
+                    next_at = self._beaten_at + lease.seconds * _WAIT_FRACTION
+                    lease.due_at = min(lease.due_at, max(lease.since + _LONG_POLL_AFTER, next_at))
                 self._leases[lease.token] = lease
             if self._early_losses and "hold" in command:
                 self._lose([it for it in self._early_losses if it[0] in self._leases])
@@ -236,7 +242,7 @@ class Heartbeater:
         now = monotonic()
         with self._changed:
             due = [it for it in self._leases.values() if it.due_at - now < it.seconds * _RENEW_FRACTION / 2][:_ITEMS_MAX]
-            self._is_beating = True
+            self._is_beating, self._beaten_at = True, now
         self._extend(self._beats, due, {})
         with self._changed:
             self._is_beating = False
@@ -414,7 +420,7 @@ class Heartbeater:
             waits = min([_WAIT_MAX, *(lease.seconds * _WAIT_FRACTION for lease in held)])
             knows = self._extend(self._long_polls, held, {"wait_ms": round(waits * 1000)}, waits)
             with self._changed:
-                self._has_polled = True
+                self._has_polled, self._beaten_at = True, -_NEVER
                 self._changed.notify_all()
                 # A server that stops responds at once.
                 self._changed.wait_for(lambda: self._leases, begun + _IDLE_RETRY_DELAY - monotonic())

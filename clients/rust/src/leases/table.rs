@@ -18,6 +18,8 @@ use crate::{
 const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// The time before a longer lease is requested. Jobs that end sooner don't need it.
 const LENGTHEN_AFTER: Duration = Duration::from_secs(1);
+/// A job that ends within this time gets no early heartbeat.
+const SHORT_JOB: Duration = Duration::from_millis(50);
 /// The longest pause after a heartbeat that failed.
 const PAUSE: Duration = Duration::from_millis(500);
 /// How often a drained worker without jobs asks whether it may claim again.
@@ -106,6 +108,18 @@ impl LeaseTable {
         };
         self.kept.insert(work.token, kept);
         hears
+    }
+
+    /// Brings a job's first heartbeat forward, unless the job is short or a heartbeat was sent recently.
+    pub(super) fn beat_early(&mut self, token: Token, now: Duration) {
+        if let Some(kept) = self.kept.get_mut(&token) {
+            let next_at = if self.beaten_at.is_zero() {
+                now
+            } else {
+                self.beaten_at + kept.heartbeat_interval()
+            };
+            kept.due_at = kept.due_at.min(next_at.max(now + SHORT_JOB));
+        }
     }
 
     pub(super) fn end(&mut self, token: Token) {
@@ -329,6 +343,18 @@ mod tests {
             table.miss(beats, is_unanswered, NOW);
             assert_eq!(table.next_beat(), Some(due_at));
             assert_eq!(table.take_due(due_at)[0].progress.is_some(), is_unanswered);
+        }
+    }
+
+    #[test]
+    fn early_heartbeats_are_rare() {
+        let (mut table, _hears) = table(&[]);
+        for (token, wait) in [(1, SHORT_JOB), (2, Duration::from_secs(1))] {
+            table.hold(&work((token, 3_000)), NOW);
+            table.beat_early(Token(token), NOW);
+            assert_eq!(table.next_beat(), Some(NOW + wait));
+            table.take_due(NOW + wait);
+            table.end(Token(token));
         }
     }
 
