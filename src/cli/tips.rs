@@ -61,7 +61,9 @@ fn tip(error: &clap::Error, arguments: &[OsString]) -> Option<String> {
         return Some(PYTHON_WORKER.to_owned());
     }
     let exists = |name: &&&str| match name.strip_prefix("--") {
-        Some(flag) => command.get_arguments().any(|it| it.get_long() == Some(flag)),
+        Some(flag) => command
+            .get_arguments()
+            .any(|it| it.get_long_and_visible_aliases().is_some_and(|it| it.contains(&flag))),
         None => command.find_subcommand(name).is_some(),
     };
     let (_, ours) = SYNONYMS.iter().find(|(theirs, _)| theirs.contains(&word.as_str()))?;

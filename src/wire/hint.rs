@@ -28,16 +28,12 @@ const LISTED_MAX: usize = 16;
 const NAME_BYTES_MAX: usize = 32;
 
 /// Short names and other queues' names that the rules below don't recognize.
-const SHORT_FOR: [(&str, &str); 4] = [
-    ("prio", "priority"),
-    ("tag", "tags"),
-    ("countdown", "delay_ms"),
-    ("maxretries", "max_attempts"),
-];
+const SHORT_FOR: [(&str, &str); 3] =
+    [("prio", "priority"), ("tag", "tags"), ("countdown", "delay_ms")];
 /// Further names of other queues. Payloads use them too, so only errors mention them.
 const FOREIGN_NAMES: [(&[&str], &str); 7] = [
     (&["eta"], "run_at_ms"),
-    (&["attempts", "retries", "retryfor"], "max_attempts"),
+    (&["attempts", "retries", "maxretries", "retryfor"], "max_attempts"),
     (&["id", "jobid", "taskid"], "work_id"),
     (&["timeout", "timelimit", "softtimelimit"], "run_max_ms"),
     (&["name", "task", "type"], "work_type"),

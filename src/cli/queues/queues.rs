@@ -184,7 +184,7 @@ mod tests {
         let report = report(&response);
         assert_eq!(report.plain, ["mail"]);
         let limits = "paused, 15 of 100 jobs, 3 of 3 leased, 50/s";
-        let row = ["mail", "9", "3", "3", "4", "1 min 3 s", limits].map(Cell::from);
+        let row = ["mail", "9", "2", "1", "3", "4", "1 min 3 s", limits].map(Cell::from);
         assert_eq!(report.table.rows, [row.to_vec()]);
     }
 

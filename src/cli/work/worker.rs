@@ -89,7 +89,7 @@ pub(crate) struct WorkerArgs {
     #[arg(long, value_name = "NAME", env = "QUEUE_WORKER", value_parser = WorkerId::parse)]
     worker: Option<WorkerId>,
     /// Run this many jobs at once, 1 to 1000.
-    #[arg(long = "concurrency", visible_alias = "slots", value_name = "N", default_value = "1", value_parser = clap::value_parser!(u16).range(1..=1000))]
+    #[arg(long, visible_alias = "concurrency", value_name = "N", default_value = "1", value_parser = clap::value_parser!(u16).range(1..=1000))]
     slots: u16,
     /// Exit once no job is ready and none is running.
     #[arg(long)]

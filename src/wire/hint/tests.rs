@@ -15,7 +15,6 @@ fn a_field_that_is_nearly_a_known_one_gets_a_hint() {
         ("Priority", "90", "priority"),
         ("prio", "90", "priority"),
         ("countdown", "90", "delay_ms"),
-        ("maxRetries", "5", "max_attempts"),
         ("maxAttempts", "5", "max_attempts"),
         ("max-attempts", "5", "max_attempts"),
         ("maxattempts", "\"5\"", "max_attempts"),
