@@ -174,6 +174,33 @@ fn steps_continue_and_retry_beside_a_wait() {
     assert_eq!(read(&user, "ran"), "abb");
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn a_retry_that_is_due_during_a_release_waits_for_the_next_run() {
+    let (user, server) = user_and_server();
+    add(&user, "j", 1500, ());
+    let [pid, waits] = ["pid", "waits"].map(|name| user.path(name));
+    let address = proxy(&server, move |request| {
+        fs::write(&waits, "").unwrap();
+        if request.contains("wake_in_ms") && !request.contains("keep_lease") {
+            // Holds the release until the step waits for the lock that lets it start.
+            let lock = format!("READ {} ", fs::read_to_string(&pid).unwrap());
+            let is_blocked = |line: &str| line.contains("->") && line.contains(&lock);
+            until(TIMEOUT, || fs::read_to_string("/proc/locks").unwrap().lines().any(is_blocked));
+        }
+        None
+    });
+    let script = format!(
+        "trap : TERM
+        {{ until [ -s pid ]; do sleep 0.02; done; queue wait-for go --addr {address}; }} &
+        queue step a -- sh -c 'printf a >> ran; printf $PPID > pid; until [ -e waits ]; do sleep 0.02; done; exit 1'
+        echo over > end; wait"
+    );
+    let _worker = workflow(&user, &script);
+    until_written(&user, "end", "over");
+    assert_eq!(read(&user, "ran"), "aa");
+}
+
 #[test]
 fn a_step_that_is_killed_in_a_shutdown_saves_nothing() {
     for victim in ["$$", "0"] {

@@ -212,6 +212,10 @@ impl Step<'_> {
     /// Runs the command once. Fails if its status says nothing about the step.
     async fn execute(&self) -> Result<StepOutput, Failure> {
         let Self { job, call: (_, name), command, .. } = self;
+        // Another branch may have released the job while this step was blocked, and so couldn't react to SIGTERM.
+        if job.is_workflow && (job.local.has(Marker::Released) || job.local.has(Marker::Ended)) {
+            return Err(stopped());
+        }
         let output = command.run(job).await.map_err(|error| {
             let message =
                 format!("step `{name}` cannot run {}: {error}", command.words[0].display());
