@@ -3,7 +3,7 @@
 //! allocated.
 
 use bincode::Options as _;
-use serde::de::DeserializeOwned;
+use serde::Deserialize;
 
 use crate::layout::StableEncoding;
 
@@ -30,7 +30,9 @@ pub(crate) fn encode_into<T: StableEncoding + ?Sized>(
 }
 
 /// Decodes a value that must use all of `bytes`.
-pub(crate) fn decode<T: StableEncoding + DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+pub(crate) fn decode<'a, T: StableEncoding + Deserialize<'a>>(
+    bytes: &'a [u8],
+) -> Result<T, DecodeError> {
     options().deserialize(bytes).map_err(|error| DecodeError(error.to_string()))
 }
 

@@ -770,3 +770,23 @@ fn a_lost_tail_with_a_purge_is_reported_as_lost_data() {
     let error = open_as(&disk, LARGE).err();
     assert!(matches!(error, Some(OpenError::DataLost { .. })), "{error:?}");
 }
+
+#[test]
+fn zeros_are_written_ahead_of_small_records_only() {
+    let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 7));
+    let options = LogOptions { segment_bytes: 8 << 20, cache_bytes: 0 };
+    let file_bytes = || disk.open(&disk.list(dir()).unwrap()[0]).unwrap().len().unwrap();
+    let (log, _) = open_as(&disk, options).unwrap();
+    let texts = [300_000, 10, 100_000, 30_000].map(|bytes| "x".repeat(bytes));
+    for (index, text) in (0..3).zip(&texts) {
+        write_now(&log, vec![vote("v"), append(index, text)]).unwrap();
+        assert!(file_bytes() < log.disk_bytes() + 100, "zeros follow entry {index}");
+    }
+    write_now(&log, vec![append(3, &texts[3])]).unwrap();
+    assert!(file_bytes() > log.disk_bytes() + 100_000);
+    log.close().unwrap();
+
+    let (log, _) = open_as(&disk, options).unwrap();
+    let entries = log.read(0..4, u64::MAX).unwrap();
+    assert!(entries.iter().map(|entry| &entry.bytes[..]).eq(texts.iter().map(String::as_bytes)));
+}

@@ -371,7 +371,8 @@ pub(crate) fn encode_entry(entry: &Entry) -> StoredEntry {
 pub(crate) fn decode_entry(stored: &StoredEntry) -> io::Result<Entry> {
     match stored.bytes.split_first() {
         Some((&ENTRY_FORMAT, body)) => {
-            codec::decode::<layout::Entry>(body).and_then(Entry::try_from).map_err(invalid)
+            let entry: layout::Entry<&[u8]> = codec::decode(body).map_err(invalid)?;
+            Entry::try_from(entry.sliced_from(&stored.bytes)).map_err(invalid)
         }
         _ => Err(invalid(format!("entry {} is of an unknown format", stored.index))),
     }

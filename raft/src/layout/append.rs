@@ -6,11 +6,15 @@
 //!   AppendRefusal   0: LogId  1: Vote
 //! ```
 
+use bytes::Bytes;
 use openraft::raft::{AppendEntriesRequest, StreamAppendError};
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::{BorrowedEntry, Entry, LogId, Vote};
-use crate::{codec::DecodeError, consensus::types};
+use crate::{
+    codec::{self, DecodeError},
+    consensus::types,
+};
 
 /// An append request. After decoding it owns its entries; for encoding it borrows them
 /// ([`BorrowedEntries`]).
@@ -24,6 +28,16 @@ pub(crate) struct AppendRequest<E = Vec<Entry>> {
     entries: E,
     /// The last entry that the leader knows to be committed.
     leader_commit: Option<LogId>,
+}
+
+impl AppendRequest {
+    /// Decodes a request. Its entries are slices of `body`, and keep all of it in memory.
+    pub(crate) fn decode(body: &Bytes) -> Result<Self, DecodeError> {
+        let AppendRequest { vote, prev_log_id, entries, leader_commit } =
+            codec::decode::<AppendRequest<Vec<Entry<&[u8]>>>>(body)?;
+        let entries = entries.into_iter().map(|entry| entry.sliced_from(body)).collect();
+        Ok(Self { vote, prev_log_id, entries, leader_commit })
+    }
 }
 
 /// The entries of an append, encoded one by one directly from openraft's memory.
@@ -111,11 +125,13 @@ impl From<AppendResult> for types::AppendResult {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use openraft::entry::RaftEntry as _;
 
     use super::*;
-    use crate::{codec, consensus::types::Command};
+    use crate::consensus::{
+        log_store::{decode_entry, encode_entry},
+        types::{Command, command_of},
+    };
 
     // Claim: openraft gets exactly the list that was decoded, without a copy.
     #[test]
@@ -130,11 +146,26 @@ mod tests {
             entries: entries.collect(),
             leader_commit: None,
         };
-        let encoded = codec::encode(&AppendRequest::from(&request));
-        let read: AppendRequest = codec::decode(&encoded).unwrap();
+        let encoded = Bytes::from(codec::encode(&AppendRequest::from(&request)));
+        let read = AppendRequest::decode(&encoded).unwrap();
         let list = read.entries.as_ptr().addr();
         let handed_on = types::AppendRequest::try_from(read).unwrap();
         assert_eq!(handed_on.entries.as_ptr().addr(), list);
         assert_eq!(handed_on.entries, request.entries);
+        let first = command_of(&handed_on.entries[0]).unwrap();
+        assert!(encoded.as_ptr_range().contains(&first.as_ptr()));
+    }
+
+    #[test]
+    fn a_stored_entry_pins_no_frame_and_is_read_without_a_copy() {
+        let frame = Bytes::from(vec![7; 1000]);
+        let log_id = LogId { term: 1, index: 1 };
+        let entry = types::Entry::new_normal(log_id.into(), Command(frame.slice(..10)));
+        let stored = encode_entry(&entry);
+        let read = decode_entry(&stored).unwrap();
+        assert_eq!(read, entry);
+        drop(entry);
+        assert!(frame.is_unique());
+        assert!(stored.bytes.as_ptr_range().contains(&command_of(&read).unwrap().as_ptr()));
     }
 }

@@ -76,6 +76,18 @@ impl<'a> From<&'a types::Entry> for BorrowedEntry<'a> {
     }
 }
 
+impl Entry<&[u8]> {
+    /// Makes the payload a slice of `source`, from which this entry must have been decoded.
+    pub(crate) fn sliced_from(self, source: &Bytes) -> Entry {
+        let payload = match self.payload {
+            Payload::Blank => Payload::Blank,
+            Payload::Normal(bytes) => Payload::Normal(source.slice_ref(bytes)),
+            Payload::Membership(membership) => Payload::Membership(membership),
+        };
+        Entry { log_id: self.log_id, payload }
+    }
+}
+
 impl TryFrom<Entry> for types::Entry {
     type Error = DecodeError;
 
@@ -152,7 +164,7 @@ mod tests {
     fn a_configuration_without_the_address_of_a_voter_is_refused() {
         let membership = Membership { voters: vec![BTreeSet::from([2])], peers: BTreeMap::new() };
         let log_id = LogId { term: 1, index: 1 };
-        let entry = Entry { log_id, payload: Payload::Membership(membership) };
+        let entry: Entry = Entry { log_id, payload: Payload::Membership(membership) };
         let read = codec::decode::<Entry>(&codec::encode(&entry)).unwrap();
         assert!(types::Entry::try_from(read).is_err());
     }

@@ -32,6 +32,7 @@ pub(crate) trait StableEncoding: Serialize {}
 impl StableEncoding for Vote {}
 impl StableEncoding for LogId {}
 impl StableEncoding for Entry {}
+impl StableEncoding for Entry<&[u8]> {}
 impl StableEncoding for BorrowedEntry<'_> {}
 impl StableEncoding for SnapshotMeta {}
 impl StableEncoding for BootstrapRecord {}
@@ -44,6 +45,7 @@ impl StableEncoding for HelloReply {}
 // Raft messages between peers.
 impl StableEncoding for LogTerms {}
 impl StableEncoding for AppendRequest {}
+impl StableEncoding for AppendRequest<Vec<Entry<&[u8]>>> {}
 impl StableEncoding for AppendRequest<BorrowedEntries<'_>> {}
 impl StableEncoding for AppendResult {}
 impl StableEncoding for VoteRequest {}
@@ -57,6 +59,7 @@ impl StableEncoding for SnapshotResponse {}
 
 // All other messages between peers.
 impl StableEncoding for CallBody {}
+impl StableEncoding for CallBody<&[u8]> {}
 impl StableEncoding for Message {}
 impl StableEncoding for Reply {}
 impl StableEncoding for Pong {}

@@ -88,6 +88,24 @@ pub(super) fn encode(record: &Record, position: RecordPosition, out: &mut Vec<u8
     encode_parts(tag, index, body, position, out);
 }
 
+/// Like [`encode`], but returns the record's body instead of copying it. The caller writes it after `out`.
+pub(super) fn encode_head<'a>(
+    record: &'a Record,
+    position: RecordPosition,
+    out: &mut Vec<u8>,
+) -> &'a [u8] {
+    let (tag, index, body) = parts(record);
+    let length = length_u32(RECORD_FIXED + body.len()).to_le_bytes();
+    let mut fixed = [tag as u8; RECORD_FIXED];
+    fixed[1..].copy_from_slice(&index.to_le_bytes());
+    let mut hasher = crc32fast::Hasher::new_with_initial(record_checksum(position, length, &fixed));
+    hasher.update(body);
+    out.extend_from_slice(&length);
+    out.extend_from_slice(&hasher.finalize().to_le_bytes());
+    out.extend_from_slice(&fixed);
+    body
+}
+
 /// Appends a mark to `out` that says that the segment is durable up to `durable`.
 pub(super) fn encode_mark(durable: u64, position: RecordPosition, out: &mut Vec<u8>) {
     encode_parts(RecordTag::Mark, durable, &[], position, out);

@@ -14,7 +14,7 @@
 //!            first index 8 │ next index 8 │ purged index 8
 //!            vote, committed, purged: length 4 (all ones: none) │ bytes
 //!   record   length 4 │ crc32 4 │ tag 1 │ index 8 │ body <length - 9>
-//!   …        zeros, written ahead of the records, so that a sync doesn't journal the file's size
+//!   …        zeros, written ahead of small records, so that a sync doesn't journal the file's size
 //! ```
 //! A record's checksum covers the segment's sequence (4), the record's offset in the file (8), its length, tag, index
 //! and body. So a record at the wrong position is invalid, even if its bytes are intact. The header repeats the vote

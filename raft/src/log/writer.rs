@@ -21,6 +21,10 @@ use crate::Disk;
 /// Zeros that are written ahead of the records. If an fsync doesn't change the file's size, the file system doesn't
 /// have to journal it (measured with 16 entries a batch: 110 µs instead of 235 µs).
 static ZEROS: [u8; 256 << 10] = [0; 256 << 10];
+/// A record of this size is written without a copy, and without zeros after it: the next large record would overwrite them at once.
+const LARGE_BYTES: u64 = 64 << 10;
+/// Zeros are written again once this many bytes of small records have followed a large one.
+const UNFILLED_BYTES: u64 = 16 << 10;
 /// The greatest size of a segment, bytes.
 pub(super) const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 /// Each segment takes a file descriptor. So on a disk whose free space is known, their size doubles with every this many
@@ -44,7 +48,7 @@ pub(super) struct Writer {
     synced: u64,
     /// Everything before this offset is marked as durable or is a mark itself.
     marked: u64,
-    /// The end of the zeros that were written from `end` on.
+    /// The next zeros are written when `end` passes this offset.
     filled: u64,
     /// The state after the last encoded record.
     state: LogStateCheckpoint,
@@ -201,7 +205,11 @@ impl Writer {
         }
         self.state.apply(record).map_err(io::Error::other)?;
         let position = self.next_position();
-        format::encode(record, position, &mut self.buffer);
+        if len < LARGE_BYTES {
+            format::encode(record, position, &mut self.buffer);
+        } else {
+            self.write_large(record, position)?;
+        }
         match record {
             Record::Append(entry) => {
                 let location = EntryLocation::new(position, entry.bytes.len());
@@ -216,6 +224,18 @@ impl Writer {
             }
             Record::Vote(_) | Record::Committed(_) => {}
         }
+        Ok(())
+    }
+
+    /// Writes the buffer, and then this record.
+    fn write_large(&mut self, record: &Record, position: RecordPosition) -> io::Result<()> {
+        let body = format::encode_head(record, position, &mut self.buffer);
+        let end = self.next_offset() + body.len() as u64;
+        self.filled = self.filled.max(end + UNFILLED_BYTES);
+        self.flush()?;
+        self.segment.file.write_at(body, self.end)?;
+        self.shared.count_written(body.len());
+        self.end = end;
         Ok(())
     }
 

@@ -149,8 +149,7 @@ where
                     return Err(FrameError::UnknownKind(kind as u8));
                 }
                 unanswered.push_back(id);
-                let request: layout::AppendRequest = codec::decode(&body)?;
-                let request = AppendRequest::try_from(request)?;
+                let request = AppendRequest::try_from(layout::AppendRequest::decode(&body)?)?;
                 if !admits(request.vote.leader_id.term, terms.take()) {
                     sleep(REFUSAL_PAUSE).await;
                     return Ok(());

@@ -140,9 +140,12 @@ const HTTP_BEGINS: [&[u8; LENGTH_BYTES]; 9] =
 /// The timeout between two bytes within a frame. There is no timeout for a whole frame, because a large entry would
 /// never arrive over a slow link. Unknown peers have a timeout for their whole hello.
 const FRAME_DEADLINE: Duration = Duration::from_secs(10);
-/// The number of bytes requested from the socket at a time. The length that a frame claims doesn't
-/// allocate memory.
+/// The least size of the buffer for reading.
 const READ_BYTES: usize = 64 << 10;
+/// The most bytes that a frame's claimed length allocates. Beyond that, the buffer grows with the bytes that have arrived.
+const AHEAD_BYTES_MAX: usize = 1 << 20;
+/// The space after a frame, for the start of the next one. When that arrives, the buffer is often free to be used again.
+const TAIL_BYTES: usize = 4 << 10;
 
 /// The receiving half of a connection.
 pub(crate) struct FrameReader {
@@ -179,7 +182,7 @@ impl FrameReader {
             }
             let is_partial = !self.buffer.is_empty();
             let timeout = if is_partial { FRAME_DEADLINE.min(self.idle) } else { self.idle };
-            self.buffer.reserve(READ_BYTES);
+            self.make_room();
             let read = self.source.read_buf(&mut self.buffer);
             match timeout_at(self.waits_since + timeout, read).await {
                 Err(_) if is_partial => return Err(FrameError::Stalled),
@@ -189,6 +192,21 @@ impl FrameReader {
                     _ => self.waits_since = Instant::now(),
                 },
             }
+        }
+    }
+
+    /// Makes room for the next read. The buffer has no whole frame, and a length in it is within the limit.
+    fn make_room(&mut self) {
+        let arrived = self.buffer.len();
+        let length = self.buffer.first_chunk::<LENGTH_BYTES>().copied().map(u32::from_le_bytes);
+        let missing = length.map_or(0, |length| LENGTH_BYTES + length as usize - arrived);
+        let wanted = missing.min(AHEAD_BYTES_MAX.max(3 * arrived)) + TAIL_BYTES;
+        let wanted = wanted.max(READ_BYTES.saturating_sub(arrived));
+        // Earlier frames may still share the buffer. Then its rest is used before another one is allocated.
+        if !self.buffer.try_reclaim(wanted)
+            && self.buffer.capacity() - arrived < missing.clamp(TAIL_BYTES / 4, READ_BYTES)
+        {
+            self.buffer.reserve(wanted);
         }
     }
 
@@ -415,6 +433,22 @@ mod tests {
         let mut reader = reader(&u32::MAX.to_le_bytes(), 4096).await;
         assert!(matches!(reader.next().await, Err(FrameError::TooLong { .. })));
         assert!(reader.buffer.capacity() <= 2 * READ_BYTES);
+    }
+
+    #[tokio::test]
+    async fn a_claimed_length_allocates_little() {
+        let mut reader = reader(&(15_u32 << 20).to_le_bytes(), LIMIT_BYTES).await;
+        assert!(matches!(reader.next().await, Err(FrameError::Closed)));
+        assert!(reader.buffer.capacity() <= 2 * AHEAD_BYTES_MAX);
+    }
+
+    #[tokio::test]
+    async fn a_small_frame_that_is_kept_needs_no_new_buffer() {
+        let bytes = written(|writer| writer.queue_raw(FrameKind::Call, 1, b"xy").unwrap()).await;
+        let mut reader = reader(&bytes, 2).await;
+        let kept = reader.next().await.unwrap();
+        reader.make_room();
+        assert_eq!(reader.buffer.as_ptr(), kept.body.as_ptr_range().end);
     }
 
     #[tokio::test]

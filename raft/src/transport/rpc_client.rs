@@ -44,10 +44,10 @@ const STRANGER_KNOWN_FOR: Duration = Duration::from_secs(5);
 
 /// The body of a [`FrameKind::Call`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct CallBody {
+pub(crate) struct CallBody<B = Bytes> {
     /// The time that the caller will still wait, ms.
     pub(crate) remaining_ms: u32,
-    pub(crate) request: Bytes,
+    pub(crate) request: B,
 }
 
 struct Request {

@@ -440,10 +440,10 @@ impl Server {
                 }))
             }
             (ConnectionPurpose::Calls, FrameKind::Call) => {
-                let CallBody { remaining_ms, request } = codec::decode(body)?;
+                let CallBody { remaining_ms, request } = codec::decode::<CallBody<&[u8]>>(body)?;
                 let remaining = Duration::from_millis(remaining_ms.into()).min(REQUEST_DEADLINE);
                 let deadline = Instant::now() + remaining;
-                let handled = self.calls.on_call(from, request, remaining);
+                let handled = self.calls.on_call(from, body.slice_ref(request), remaining);
                 Box::pin(async move { timeout_at(deadline, handled).await.ok() })
             }
             (ConnectionPurpose::Bootstrap, FrameKind::Bootstrap) => {

@@ -48,7 +48,10 @@ impl CallHandler for Inbox {
             return Box::pin(async { Response::Declined.encode() });
         };
         Box::pin(async move {
-            let response = match Request::decode(&request) {
+            let decoded = Request::decode(&request);
+            // It pins the connection's buffer, and a claim may wait for long.
+            drop(request);
+            let response = match decoded {
                 Ok(request) => node.respond(from, request, remaining).await,
                 Err(reason) => {
                     // Usual during an upgrade: a newer peer asks something that this version doesn't know.

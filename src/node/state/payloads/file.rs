@@ -2,6 +2,7 @@
 //! snapshot.
 
 use std::{
+    borrow::Cow,
     io,
     path::{Path, PathBuf},
     sync::{RwLock, RwLockReadGuard},
@@ -17,6 +18,8 @@ use crate::queue::{Rev, StoredPayload};
 pub(super) const LISTED_BYTES: u64 = 12;
 /// A file with this many payloads gets no more, so that its list fits into one record of a snapshot.
 pub(super) const PAYLOADS_MAX: u64 = 1_000_000;
+/// From this length, a system call for one payload costs less than copying it, bytes.
+const WRITTEN_ALONE_MIN: usize = 32 << 10;
 
 /// A file of payloads.
 #[derive(Debug)]
@@ -109,13 +112,21 @@ impl PayloadFile {
 
     /// Adds payloads at the end, without syncing them. Returns their length, bytes.
     pub(super) fn append(&self, payloads: &[(Rev, Bytes)]) -> io::Result<u64> {
-        let bytes = payloads.iter().map(|payload| &payload.1[..]).collect::<Vec<_>>().concat();
-        self.file.write_at(&bytes, self.len())?;
+        let (start, mut written) = (self.len(), 0_u64);
+        for run in payloads.chunk_by(|one, next| one.1.len().max(next.1.len()) < WRITTEN_ALONE_MIN)
+        {
+            let bytes: Cow<'_, [u8]> = match run {
+                [(_, alone)] => Cow::Borrowed(&alone[..]),
+                _ => Cow::Owned(run.iter().map(|it| &it.1[..]).collect::<Vec<_>>().concat()),
+            };
+            self.file.write_at(&bytes, start + written)?;
+            written += bytes.len() as u64;
+        }
         let mut places = self.places.write().expect(UNPOISONED);
         for (rev, payload) in payloads {
             places.add(*rev, payload.len());
         }
-        Ok(bytes.len() as u64)
+        Ok(written)
     }
 
     /// Frees the space of all its payloads, but remembers their offsets.

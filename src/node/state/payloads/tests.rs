@@ -393,3 +393,17 @@ fn a_full_disk_needs_no_space_for_payloads_of_removed_jobs() {
     node.restart();
     node.has(&["kept", "later"]);
 }
+
+#[test]
+fn long_and_short_payloads_are_written_in_order() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = PayloadFile::create(&OsDisk, dir.path(), 1).unwrap();
+    let payloads: Vec<(Rev, Bytes)> = (1..=6_u8)
+        .zip([300, 40_000, 300, 300, 50_000, 60_000])
+        .map(|(number, len)| (Rev(number.into()), Bytes::from(vec![number; len])))
+        .collect();
+    assert_eq!(file.append(&payloads[..1]).unwrap(), 300);
+    assert_eq!(file.append(&payloads[1..]).unwrap(), 150_600);
+    let written = std::fs::read(file.path()).unwrap();
+    assert!(written.iter().eq(payloads.iter().flat_map(|it| it.1.iter())));
+}
