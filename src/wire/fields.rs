@@ -5,7 +5,7 @@ use std::{borrow::Cow, collections::BTreeMap, fmt, ops::RangeInclusive};
 use schemars::JsonSchema;
 use serde::{
     Deserialize, Deserializer,
-    de::{DeserializeOwned, Error as _, MapAccess, Visitor},
+    de::{DeserializeOwned, Error as _, MapAccess, SeqAccess, Visitor},
 };
 use serde_json::{error::Category, value::RawValue};
 
@@ -80,11 +80,26 @@ fn depth(json: &[u8]) -> usize {
 }
 
 fn skip_string(bytes: &mut std::slice::Iter<'_, u8>) {
-    while let Some(byte) = bytes.next() {
-        match byte {
-            b'\\' => _ = bytes.next(),
-            b'"' => return,
-            _ => {}
+    const BLOCK: usize = 32;
+    // Without an early exit, the compiler checks a whole block with a few vector instructions.
+    let is_plain = |block: &[u8; BLOCK]| {
+        block
+            .iter()
+            .fold(0_u8, |found, byte| found | u8::from(*byte == b'"') | u8::from(*byte == b'\\'))
+            == 0
+    };
+    loop {
+        for _ in 0..BLOCK {
+            match bytes.next() {
+                Some(b'\\') => _ = bytes.next(),
+                Some(b'"') | None => return,
+                Some(_) => {}
+            }
+        }
+        while let Some((block, rest)) = bytes.as_slice().split_first_chunk::<BLOCK>()
+            && is_plain(block)
+        {
+            *bytes = rest.iter();
         }
     }
 }
@@ -114,7 +129,8 @@ impl<'body> Fields<'body> {
         Self::of_text(object.get())
     }
 
-    fn of_text(text: &'body str) -> Result<Self, ApiError> {
+    /// Reads the result of [`checked_text`].
+    pub(super) fn of_text(text: &'body str) -> Result<Self, ApiError> {
         serde_json::from_str(text).map_err(|error| match error.classify() {
             Category::Data => misfit(&error),
             _ => ApiError::new(Code::InvalidJson, format!("The body is not JSON: {error}.")),
@@ -366,7 +382,9 @@ impl<'body> Fields<'body> {
 
     /// Returns the fields that were not taken as one JSON object, in their order and with unchanged values.
     pub(super) fn into_rest(self) -> String {
-        let mut object = String::from("{");
+        let bytes: usize = self.rest().map(|(name, value)| name.len() + value.len() + 4).sum();
+        let mut object = String::with_capacity(bytes.max(1) + 1);
+        object.push('{');
         for (name, value) in self.fields {
             let Some(value) = value else { continue };
             if object.len() > 1 {
@@ -442,6 +460,37 @@ impl<'de> Visitor<'de> for FieldsVisitor {
             None => Ok(Fields { fields }),
             Some(pair) => Err(M::Error::custom(format_args!("{DUPLICATE}{}`", pair[0]))),
         }
+    }
+}
+
+/// A list of at most 1000 objects.
+pub(super) struct Objects<'body>(pub(super) Vec<Fields<'body>>);
+
+impl<'de: 'body, 'body> Deserialize<'de> for Objects<'body> {
+    fn deserialize<D: Deserializer<'de>>(source: D) -> Result<Self, D::Error> {
+        let objects: Vec<Fields<'de>> = source.deserialize_seq(ObjectsVisitor)?;
+        Ok(Self(objects))
+    }
+}
+
+struct ObjectsVisitor;
+
+impl<'de> Visitor<'de> for ObjectsVisitor {
+    type Value = Vec<Fields<'de>>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a list of JSON objects")
+    }
+
+    fn visit_seq<S: SeqAccess<'de>>(self, mut list: S) -> Result<Self::Value, S::Error> {
+        let mut objects = Vec::new();
+        while let Some(object) = list.next_element::<Fields<'de>>()? {
+            if objects.len() == super::BATCH_ITEMS_MAX {
+                return Err(S::Error::custom("too many items"));
+            }
+            objects.push(object);
+        }
+        Ok(objects)
     }
 }
 

@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 
 use super::{
     ApiError, LEASE_MS, Needs, PAYLOAD_BYTES_MAX,
-    fields::{Fields, missing},
+    fields::{Fields, Objects, checked_text, missing},
     hint,
     needs::needs,
     schema::DurationMs,
@@ -443,27 +443,57 @@ pub struct AddBatchRequest<Item = AddRequest> {
 impl AddBatchRequest<Result<AddRequest, ApiError>> {
     /// Reads a body. An invalid item rejects an atomic batch. In other batches, its error takes its place.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        let mut fields = Fields::of_body(body)?;
+        let text = checked_text(body)?;
+        let batch = Self::in_one_pass(text).map_or_else(|| Self::field_by_field(text), Ok)?;
+        if batch.atomic {
+            if let Some(error) = batch.items.iter().find_map(|item| item.as_ref().err()) {
+                return Err(error.clone());
+            }
+            let way_out = "Send several batches, or set `atomic` to false";
+            check_dependencies("items", batch.items.iter().flatten(), way_out)?;
+        }
+        Ok(batch)
+    }
+
+    /// Scans each payload once. `None` if the body has a mistake other than in the values of a job.
+    fn in_one_pass(text: &str) -> Option<Self> {
+        // serde would also read a struct from a list.
+        if !text.trim_ascii_start().starts_with('{') {
+            return None;
+        }
+        let batch: WellFormedBatch<'_> = serde_json::from_str(text).ok()?;
+        let request_id = batch.request_id.as_deref().map(RequestId::parse).transpose().ok()?;
+        let items = batch.items.0.into_iter().map(Ok).enumerate().map(add_item).collect();
+        Some(Self { items, atomic: batch.atomic.unwrap_or(true), request_id })
+    }
+
+    /// Scans each payload three times, but can explain every mistake.
+    fn field_by_field(text: &str) -> Result<Self, ApiError> {
+        let mut fields = Fields::of_text(text)?;
         let items = fields.items("items")?;
         let items = items.ok_or_else(|| missing("items", "a list of jobs to add"))?;
         let atomic = fields.value::<bool>("atomic", "true or false")?.unwrap_or(true);
         let request_id = fields.name("request_id", RequestId::parse)?;
         fields.finish_of::<Self>()?;
-        let items: Vec<_> = items.into_iter().enumerate().map(add_item).collect();
-        if atomic {
-            if let Some(error) = items.iter().find_map(|item| item.as_ref().err()) {
-                return Err(error.clone());
-            }
-            let way_out = "Send several batches, or set `atomic` to false";
-            check_dependencies("items", items.iter().flatten(), way_out)?;
-        }
+        let items = items.into_iter().map(Fields::of_raw).enumerate().map(add_item).collect();
         Ok(Self { items, atomic, request_id })
     }
 }
 
-fn add_item((index, raw): (usize, &RawValue)) -> Result<AddRequest, ApiError> {
-    let job = Fields::of_raw(raw).and_then(AddRequest::of_fields);
-    job.map_err(|error| error.at("items", index))
+/// The body of `add_batch`, if it has the right shape.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct WellFormedBatch<'body> {
+    #[serde(borrow)]
+    items: Objects<'body>,
+    atomic: Option<bool>,
+    request_id: Option<String>,
+}
+
+fn add_item(
+    (index, fields): (usize, Result<Fields<'_>, ApiError>),
+) -> Result<AddRequest, ApiError> {
+    fields.and_then(AddRequest::of_fields).map_err(|error| error.at("items", index))
 }
 
 /// Takes the jobs of `then`. An invalid job rejects the call.

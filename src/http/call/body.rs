@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::{
     HeaderMap, Request, StatusCode, Version,
@@ -152,7 +152,7 @@ async fn read_as_it_comes(
     if declared.is_some_and(|length: usize| length > bytes_max) {
         return Err(too_large(bytes_max).into());
     }
-    let (mut read, start) = (BytesMut::new(), Instant::now());
+    let (mut read, start) = (Vec::<u8>::new(), Instant::now());
     let mut time_max = Duration::MAX;
     loop {
         let elapsed = start.elapsed();
@@ -163,7 +163,7 @@ async fn read_as_it_comes(
             error = part.evicted() => return Err(error.into()),
             frame = timeout(time_limit, body.frame()) => frame.map_err(|_| too_slow())?,
         };
-        let Some(frame) = frame else { return Ok(read.freeze()) };
+        let Some(frame) = frame else { return Ok(read.into()) };
         let Ok(chunk) = frame.map_err(|problem| broken_off(&problem))?.into_data() else {
             continue;
         };
@@ -182,8 +182,18 @@ async fn read_as_it_comes(
         if read.is_empty() && body.is_end_stream() {
             return Ok(chunk);
         }
+        if let Some(declared) = declared.filter(|_| bytes > read.capacity()) {
+            read.reserve_exact(capacity_for(bytes, declared) - read.len());
+        }
         read.extend_from_slice(&chunk);
     }
+}
+
+/// The size of a body's buffer. It doubles so that it ends at the declared length. It is at most twice the bytes that have
+/// arrived, because the budget counts only those.
+fn capacity_for(arrived: usize, declared: usize) -> usize {
+    let halvings = declared.checked_div(arrived).and_then(usize::checked_ilog2);
+    halvings.map_or(2 * arrived, |halvings| declared >> halvings)
 }
 
 /// How long to wait for the next piece of a body: the idle timeout, or less for a slow body. In total, a body may
@@ -217,6 +227,16 @@ fn broken_off(problem: &hyper::Error) -> ApiError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_declared_length_reserves_at_most_twice_what_has_arrived() {
+        for declared in [0, 1, 1000, 100_001, 8 << 20] {
+            for arrived in 1..3000 {
+                assert!((arrived..=2 * arrived).contains(&capacity_for(arrived, declared)));
+            }
+        }
+        assert_eq!(capacity_for(50_001, 100_001), 100_001);
+    }
 
     #[test]
     fn a_body_must_keep_up_with_the_least_rate() {

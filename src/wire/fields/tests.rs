@@ -83,3 +83,12 @@ fn a_whole_number_may_have_a_point() {
         assert_eq!(fields.integer(name, 0..=u64::MAX).unwrap_err().details["field"], name);
     }
 }
+
+#[test]
+fn brackets_in_long_strings_are_no_nesting() {
+    for length in 0..200 {
+        let text = "[".repeat(length);
+        let json = format!(r#"["{text}\"{text}\\",["{text}",[]]]"#);
+        assert_eq!(depth(json.as_bytes()), 3, "{json}");
+    }
+}
