@@ -129,8 +129,8 @@ def test_a_bad_schedule_is_refused(client):
 def test_a_lost_answer_changes_nothing(client, monkeypatch):
     ask, lost = ServerPool._request, set()
 
-    async def lose(self, server, connection, token, request, deadline):
-        answer = await ask(self, server, connection, token, request, deadline)
+    async def lose(self, server, connection, token, request, *rest):
+        answer = await ask(self, server, connection, token, request, *rest)
         if request not in lost:
             lost.add(request)
             raise ConnectionResetError("the answer is lost")

@@ -11,6 +11,7 @@ from test_examples import running
 from test_resume import app, job, queue, task
 
 import quorate
+from quorate._http import Response
 from quorate._servers import ServerPool
 
 __all__ = ["app", "job", "queue", "task"]
@@ -23,12 +24,13 @@ def wire(monkeypatch):
     """Records the verbs below `/work`. It refuses those in `refusals`, and awaits each hook in `after` once."""
     wire, original = SimpleNamespace(verbs=[], refusals={}, after={}), ServerPool._request
 
-    async def request(self, server, connection, token, request, deadline):
+    async def request(self, server, connection, token, request, *rest):
         wire.verbs.append(verb := request.split()[1].decode().removeprefix("/work/").split("/")[0])
         if refusal := wire.refusals.get(verb):
-            server.keep(connection, token)
-            return SimpleNamespace(status=refusal[0], body=json.dumps(refusal[1]).encode())
-        response = await original(self, server, connection, token, request, deadline)
+            response = Response(refusal[0], {}, json.dumps(refusal[1]).encode())
+            server.keep(connection, token, response)
+            return response
+        response = await original(self, server, connection, token, request, *rest)
         if hook := wire.after.pop(verb, None):
             await hook()
         return response

@@ -23,6 +23,7 @@ mod environment;
 mod error;
 mod events;
 mod hedge;
+mod leader;
 mod leases;
 mod link;
 mod list;

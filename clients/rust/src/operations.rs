@@ -22,7 +22,7 @@ use crate::{
         ListResponse, OperationRequest, PauseQueueRequest, QueueOperated, QueueResponse,
         QueuesResponse, ReloadResponse, ResumeQueueRequest, RetryRequest, RetryResponse,
         RevokeTokenResponse, ScheduleOperated, ScheduleResponse, SchedulesResponse,
-        SetDeadLettersRequest, SetQueueRequest, SetQueueResponse, SetScheduleRequest,
+        SetDeadLettersRequest, SetRetentionRequest, RetentionResponse, SetQueueRequest, SetQueueResponse, SetScheduleRequest,
         TokensResponse, WhyResponse, WorkerOperated, WorkerResponse, WorkersResponse,
     },
 };
@@ -131,6 +131,20 @@ impl Client {
     ) -> Result<Answer<DeadLettersResponse>, ClientError> {
         change.request_id.get_or_insert_with(fresh_request_id);
         self.write(Method::PUT, "/dead-letters", json(&change)).await
+    }
+
+    /// How long finished jobs and their ids stay.
+    pub async fn retention(&self) -> Result<Answer<RetentionResponse>, ClientError> {
+        self.read("/retention", RetryPolicy::UntilDeadline).await
+    }
+
+    /// Changes the retention. A change without `request_id` gets a new id.
+    pub async fn set_retention(
+        &self,
+        mut change: SetRetentionRequest,
+    ) -> Result<Answer<RetentionResponse>, ClientError> {
+        change.request_id.get_or_insert_with(fresh_request_id);
+        self.write(Method::PUT, "/retention", json(&change)).await
     }
 
     /// A page of the queues, in the order of their names, after `after`.

@@ -42,6 +42,8 @@ pub(super) struct Server {
     pub(super) address: Uri,
     asked: Arc<Mutex<Vec<(String, Value)>>>,
     is_misused: Arc<AtomicBool>,
+    names: Arc<Mutex<Option<(&'static str, &'static str)>>>,
+    write_reply: Arc<Mutex<Option<Reply>>>,
 }
 
 impl Server {
@@ -63,7 +65,13 @@ impl Server {
 
     fn serve(listener: TcpListener, script: Vec<Reply>, tls: Option<TlsAcceptor>) -> Self {
         let address = format!("http://{}", listener.local_addr().unwrap()).parse().unwrap();
-        let server = Self { address, asked: Arc::default(), is_misused: Arc::default() };
+        let server = Self {
+            address,
+            asked: Arc::default(),
+            is_misused: Arc::default(),
+            names: Arc::default(),
+            write_reply: Arc::default(),
+        };
         let this = server.clone();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
@@ -79,7 +87,13 @@ impl Server {
             let given = request.headers().get("authorization").map(|it| it.to_str().unwrap());
             self.is_misused
                 .fetch_or(token.is_some() && given != token.as_deref(), Ordering::Relaxed);
-            reply(request, self.asked.clone(), script.clone())
+            let write_reply = self.write_reply.lock().unwrap().clone();
+            let script = match write_reply {
+                Some(reply) if request.method() == hyper::Method::POST => vec![reply],
+                _ => script.clone(),
+            };
+            let names = *self.names.lock().unwrap();
+            reply(request, self.asked.clone(), script, names)
         });
         let builder = http1::Builder::new();
         let Some(tls) = tls else {
@@ -92,6 +106,16 @@ impl Server {
         if let Ok(stream) = tls.accept(stream).await {
             drop(builder.serve_connection(TokioIo::new(stream), service).await);
         }
+    }
+
+    /// Names this server and its leader in all further responses.
+    pub(super) fn set_names(&self, node: &'static str, leader: &'static str) {
+        *self.names.lock().unwrap() = Some((node, leader));
+    }
+
+    /// Replaces the script for all further `POST` requests.
+    pub(super) fn set_write_reply(&self, reply: Reply) {
+        *self.write_reply.lock().unwrap() = Some(reply);
     }
 
     /// Whether a closed server got a request in plaintext, or without the token.
@@ -113,6 +137,7 @@ async fn reply(
     request: Request<Incoming>,
     seen: Arc<Mutex<Vec<(String, Value)>>>,
     script: Vec<Reply>,
+    names: Option<(&'static str, &'static str)>,
 ) -> Result<Response<Full<Bytes>>, std::io::Error> {
     let path = request.uri().to_string();
     let body = request.into_body().collect().await.unwrap().to_bytes();
@@ -131,7 +156,11 @@ async fn reply(
         Reply::Drop => return Err(std::io::Error::other("dropped on purpose")),
     };
     let body = Full::new(Bytes::from(body));
-    Ok(Response::builder().status(status).body(body).unwrap())
+    let mut response = Response::builder().status(status);
+    if let Some((node, leader)) = names {
+        response = response.header("x-queue-node", node).header("x-queue-leader", leader);
+    }
+    Ok(response.body(body).unwrap())
 }
 
 fn key() -> ClusterKey {

@@ -20,7 +20,10 @@ use std::{
 use hyper::Uri;
 use tokio::time::{Instant, sleep_until};
 
-use crate::names;
+use crate::{
+    leader::{LeaderSearch, Role},
+    names,
+};
 
 /// How long a server is avoided after a failure while there are other servers: about as long as a restart takes.
 const AVOIDED_FOR: Duration = Duration::from_secs(5);
@@ -37,6 +40,7 @@ pub(super) struct Servers {
     known: RwLock<ServerList>,
     /// The index of the server that responded last. The next call starts there.
     preferred: AtomicUsize,
+    search: Mutex<LeaderSearch>,
 }
 
 #[derive(Debug)]
@@ -71,6 +75,8 @@ struct Liveness {
     failed: Option<Instant>,
     /// The time of the last probe that got no response.
     was_silent: Option<Instant>,
+    /// The role in its last response; `None` after a failure.
+    role: Option<Role>,
 }
 
 impl Servers {
@@ -80,7 +86,7 @@ impl Servers {
         let by_name = (0..addresses.len()).map(|server_index| vec![server_index]).collect();
         let found = vec![Vec::new(); addresses.len()];
         let known = RwLock::new(ServerList { all, by_name, found });
-        Self { named: addresses, known, preferred: AtomicUsize::new(0) }
+        Self { named: addresses, known, preferred: AtomicUsize::new(0), search: Mutex::default() }
     }
 
     /// Updates the servers from the last known addresses of their names.
@@ -160,7 +166,19 @@ impl Servers {
         server_indexes
     }
 
-    fn is_avoided(&self, server_index: usize) -> bool {
+    pub(super) fn search(&self) -> MutexGuard<'_, LeaderSearch> {
+        self.search.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn role(&self, server_index: usize) -> Option<Role> {
+        self.server(server_index).liveness().role.clone()
+    }
+
+    pub(super) fn note_role(&self, server_index: usize, role: Option<Role>) {
+        self.server(server_index).liveness().role = role;
+    }
+
+    pub(super) fn is_avoided(&self, server_index: usize) -> bool {
         self.server(server_index)
             .liveness()
             .failed
@@ -187,6 +205,7 @@ impl Servers {
     pub(super) fn note_failure(&self, server_index: usize) {
         let server = self.server(server_index);
         server.liveness().failed = Some(Instant::now());
+        server.liveness().role = None;
         if let Some(host) = names::host_of(&server.address) {
             names::refresh(host);
         }

@@ -26,6 +26,7 @@ use super::{
     ClientError, Download, Options,
     connector::network_delay,
     hedge::{AttemptFuture, HedgedRequest},
+    leader::{ASK_TIMEOUT, DirectRoute, Role, WATCH_INTERVAL, is_job_write},
     link::{CurrentConnections, TokenConnections},
     names,
     request_body::{RequestBody, UploadProgress},
@@ -232,8 +233,60 @@ impl Transport {
         resolved.map_err(|reason| ClientError::Unreachable { addresses: self.listed(), reason })
     }
 
-    /// Tries each address once, beginning with the server that responded last. Servers that failed recently come
-    /// last. `None` if no response ends the call.
+    /// Moves the leader to the front of `order`, if the call writes jobs and would begin at a follower. Searches for an
+    /// unknown leader in the background.
+    fn direct_route(&self, call: &Call<'_>, order: &mut [usize]) -> Option<DirectRoute> {
+        if order.len() < 2 || call.method != Method::POST || !call.wait.is_zero() {
+            return None;
+        }
+        let follower_index = order[0];
+        let Role::Follows(leader_name) = self.servers.role(follower_index)? else { return None };
+        if !is_job_write(&(call.render)(Duration::ZERO).path) {
+            return None;
+        }
+        let leads = |index: &usize| {
+            matches!(self.servers.role(*index), Some(Role::Leads(name)) if name == leader_name)
+                && !self.servers.is_avoided(*index)
+        };
+        if let Some(position) = order.iter().position(leads) {
+            order[..=position].rotate_right(1);
+            return Some(DirectRoute { leader_index: order[0], leader_name, follower_index });
+        }
+        let must_search = self.servers.search().count_write(leader_name);
+        if must_search {
+            for &index in &order[1..] {
+                let transport = self.clone();
+                tokio::spawn(async move { transport.ask_role(index).await });
+            }
+        }
+        None
+    }
+
+    /// Refreshes a server's role, unless the server has failed recently.
+    async fn ask_role(&self, server_index: usize) {
+        if !self.servers.is_avoided(server_index) {
+            _ = timeout(ASK_TIMEOUT, self.probe(server_index)).await;
+        }
+    }
+
+    /// Waits until the route's follower names another leader. A leader that is only slow keeps its request.
+    async fn leader_replaced(&self, route: Option<&DirectRoute>) {
+        let Some(route) = route else { return pending().await };
+        loop {
+            sleep(WATCH_INTERVAL).await;
+            let must_ask = self.servers.search().take_watch();
+            if must_ask {
+                Box::pin(self.ask_role(route.follower_index)).await;
+            }
+            let role = self.servers.role(route.follower_index);
+            if role.is_some_and(|role| role.leader() != route.leader_name) {
+                return self.servers.note_failure(route.leader_index);
+            }
+        }
+    }
+
+    /// Tries each address once, beginning with the leader or the server that responded last. Servers that failed recently
+    /// come last. `None` if no response ends the call.
     async fn round(
         &self,
         call: &Call<'_>,
@@ -243,12 +296,16 @@ impl Transport {
     ) -> Option<Result<RawResponse, ClientError>> {
         history.retry_after = Duration::ZERO;
         let hedge_signal = Notify::new();
-        let mut race = HedgedRequest::new(self.servers.by_preference(), &hedge_signal);
+        let mut order = self.servers.by_preference();
+        let route = self.direct_route(call, &mut order);
+        let route_to = |index: usize| route.as_ref().filter(|route| route.leader_index == index);
+        let mut race = HedgedRequest::new(order, &hedge_signal);
         let mut denial = None;
         let begin = |server_index| {
             let is_in_time = Instant::now() < deadline;
             is_in_time.then(|| {
-                Box::pin(self.attempt(call, server_index, start, deadline, &hedge_signal))
+                let route = route_to(server_index);
+                Box::pin(self.attempt(call, server_index, route, start, deadline, &hedge_signal))
                     as AttemptFuture<'_, _>
             })
         };
@@ -261,11 +318,19 @@ impl Transport {
                     .into_iter()
                     .for_each(|server_index| self.servers.note_failure(server_index));
             }
+            let is_direct = route_to(ended.server_index).is_some();
             match ended.outcome {
                 AttemptOutcome::Answered(body) => {
-                    self.servers.prefer(ended.server_index);
+                    if !is_direct {
+                        self.servers.prefer(ended.server_index);
+                    }
                     return Some(Ok(RawResponse { address, body }));
                 }
+                // The leader's access file or proxy may refuse what the follower's accepts.
+                AttemptOutcome::Refused(error) if is_direct && is_denial(&error) => {
+                    history.last_reason.clone_from(&error.error);
+                }
+                AttemptOutcome::Malformed(reason) if is_direct => history.on_loss(reason),
                 AttemptOutcome::Refused(mut error)
                     if call.persistence == RetryPolicy::UnlessShort
                         && matches!(error.code, Code::MemoryFull | Code::DiskFull) =>
@@ -304,6 +369,7 @@ impl Transport {
         &self,
         call: &Call<'_>,
         server_index: usize,
+        route: Option<&DirectRoute>,
         start: Instant,
         deadline: Instant,
         hedge_signal: &Notify,
@@ -327,6 +393,7 @@ impl Transport {
         let attempt = tokio::select! {
             biased;
             ended = self.exchange(server_index, request) => Ok(ended),
+            () = self.leader_replaced(route) => Err("is no longer the leader"),
             () = sending.stalls(timeout) => Err("did not answer in time"),
             () = self.hangs(server_index, &sending, quiet) => Err("does not answer at all"),
             never = self.hedge_when_silent(server_index, &sending, quiet, hedge_signal) => match never {},
@@ -610,7 +677,9 @@ impl Transport {
     ) -> Result<Response<Incoming>, AttemptOutcome> {
         let link: Arc<TokenConnections> =
             request.extensions_mut().remove().expect("`request` has added it");
-        link.http.request(request).await.map_err(|error| {
+        let response = link.http.request(request).await;
+        self.servers.note_role(server_index, response.as_ref().ok().and_then(Role::of));
+        response.map_err(|error| {
             let problem =
                 tls_error(&error, self.trust.pinned(link.pin())).filter(|_| error.is_connect());
             let cause = problem.unwrap_or_else(|| innermost(&error));

@@ -4,7 +4,9 @@
 
 import { platform } from "#platform";
 
+import { Cancellation } from "./cancellation.js";
 import { ApiError, isShortage, OutcomeUnknown, QuorateError, Unreachable } from "./errors.js";
+import { ASK_TIMEOUT, JOB_WRITE, LeaderSearch, roleOf, WATCH_INTERVAL, type Role } from "./leader.js";
 import { checkedNumber } from "./options.js";
 import { isToken, pinIn, WrongServerError, NotSentError, type AccessSettings, type HttpResponse, type Resolver } from "./platform/platform.js";
 import { noteRounded } from "./rounded-integers.js";
@@ -31,6 +33,10 @@ interface Server {
   url: string;
   failedAt: number;
   respondedAt: number;
+  /** The role in its last response; `undefined` after a failure. */
+  role: Role | undefined;
+  /** The request for its role that calls share at the moment. */
+  asking: Promise<void> | undefined;
 }
 
 /** What a client was given of its access; the rest is in the environment. */
@@ -64,6 +70,7 @@ export class ServerPool {
   readonly #timeoutMs: number;
   readonly #patienceMs: number;
   #preferred = 0;
+  readonly #search = new LeaderSearch();
 
   constructor(addresses: string | string[] | undefined, given: AccessOptions, timeoutMs: number, patienceMs: number) {
     const named = addresses ?? platform.addresses();
@@ -124,17 +131,21 @@ export class ServerPool {
     const causes = new Map<Server, ApiError>();
     for (;;) {
       signal?.throwIfAborted();
-      const server = this.#next();
+      const current = this.#next();
+      const server = (waitsMs === 0 ? this.#leaderOf(current, path) : undefined) ?? current;
+      const follower = server === current ? undefined : current;
       let isUnavailable = false;
       causes.delete(server);
       try {
-        const send = (): Promise<HttpResponse> => this.#sendRequest(server, method, path, body, stopwatch, deadline, signal);
+        const send = (): Promise<HttpResponse> => this.#sendRequest(server, follower, method, path, body, stopwatch, deadline, signal);
         const response = await (this.tracer?.untraced(send) ?? send());
         wasReached = true;
+        // The leader's access file or proxy may refuse what the follower's accepts.
+        if (follower && response.status >= 300 && response.status < 500 && !roleOf(response)) continue;
         const parsed = parse(response, server, this.access);
         if (response.status < 400) {
           noteRounded(response.body, parsed);
-          this.#preferred = Math.max(this.#servers.indexOf(server), 0);
+          if (!follower) this.#preferred = Math.max(this.#servers.indexOf(server), 0);
           server.failedAt = -Infinity;
           return parsed;
         }
@@ -153,9 +164,11 @@ export class ServerPool {
         if (error instanceof QuorateError || signal?.aborted) throw error;
         last = error;
         server.failedAt = performance.now();
+        server.role = undefined;
         this.#resolver.refresh(true);
         if (error instanceof WrongServerError) wrongServers.add(server);
         else if (!(error instanceof NotSentError)) wasSent = wasReached = true;
+        if (follower && stopwatch.elapsedMs < deadline) continue;
       }
       // The servers aren't unreachable while DNS may still return other addresses, or before those were tried.
       let isResolving = this.#resolver.isResolving(begun);
@@ -206,11 +219,41 @@ export class ServerPool {
     return this.#servers.some((other) => other !== server && !this.#isAvoided(other));
   }
 
-  /** Waits for a response for as long as the server lives. */
+  /** The server that a follower would forward this write to. Searches for an unknown leader in the background. */
+  #leaderOf(follower: Server, path: string): Server | undefined {
+    if (follower.role?.leads !== false || !JOB_WRITE.test(path)) return undefined;
+    const { leader } = follower.role;
+    const known = this.#servers.find((server) => server.role?.leads && server.role.leader === leader && !this.#isAvoided(server));
+    if (known === undefined && this.#search.countWrite(leader)) {
+      for (const server of this.#servers) if (server !== follower && !this.#isAvoided(server)) void this.#askRole(server);
+    }
+    return known;
+  }
+
+  /** Refreshes a server's role. `/ready` fails at a leader that is shutting down. */
+  #askRole(server: Server): Promise<void> {
+    const ask = (): Promise<HttpResponse> => platform.sendRequest(`${server.url}/ready`, "GET", "", this.access, AbortSignal.timeout(ASK_TIMEOUT));
+    return (server.asking ??= (this.tracer?.untraced(ask) ?? ask())
+      .then((response) => { server.role = roleOf(response); }, () => undefined)
+      .finally(() => { server.asking = undefined; }));
+  }
+
+  /** Calls back when a follower names another leader, until the timer is cleared. A leader that is only slow keeps its request. */
+  #watchLeader(follower: Server, onReplaced: (error: Error) => void): ReturnType<typeof setInterval> {
+    const leader = follower.role?.leader;
+    return setInterval(() => {
+      void this.#askRole(follower).then(() => {
+        if (follower.role && follower.role.leader !== leader) onReplaced(new Error("the leader has changed"));
+      });
+    }, WATCH_INTERVAL);
+  }
+
+  /** Waits for a response for as long as the server lives. `follower` is the server that the request bypasses. */
   async #sendRequest(
-    server: Server, method: string, path: string, body: string, stopwatch: Stopwatch, deadline: number, signal: AbortSignal | undefined,
+    server: Server, follower: Server | undefined, method: string, path: string, body: string,
+    stopwatch: Stopwatch, deadline: number, signal: AbortSignal | undefined,
   ): Promise<HttpResponse> {
-    const ending = new AbortController();
+    const ending = new Cancellation();
     const end = (reason: unknown): void => { ending.abort(reason); };
     const onAbort = (): void => { end(signal?.reason); };
     signal?.addEventListener("abort", onAbort);
@@ -231,14 +274,17 @@ export class ServerPool {
       });
     };
     check(HEALTH_CHECK_AFTER);
+    const leaderWatch = follower && this.#watchLeader(follower, end);
     try {
-      const response = await platform.sendRequest(server.url + path, method, body, this.access, ending.signal);
+      const response = await platform.sendRequest(server.url + path, method, body, this.access, ending);
       server.respondedAt = performance.now();
+      server.role = roleOf(response);
       this.#noteRoundTrip(stopwatch.elapsedMs);
       return response;
     } finally {
       isOver = true;
       clearTimeout(watch);
+      clearInterval(leaderWatch);
       signal?.removeEventListener("abort", onAbort);
     }
   }
@@ -266,7 +312,7 @@ export class ServerPool {
 }
 
 function serverAt(address: string): Server {
-  return { url: baseUrl(address), failedAt: -Infinity, respondedAt: -Infinity };
+  return { url: baseUrl(address), failedAt: -Infinity, respondedAt: -Infinity, role: undefined, asking: undefined };
 }
 
 /** A server's address for messages, with the scheme in use: a token with a pin always uses TLS. */

@@ -11,7 +11,7 @@ import os
 import re
 import ssl
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from copy import copy
 from dataclasses import dataclass
 from typing import Any
@@ -22,6 +22,7 @@ from ._background import POLL_INTERVAL
 from ._clock import monotonic
 from ._http import HandshakeError, Request, Response, WrongServerError
 from ._io import Connection, IOBackend, TlsOptions
+from ._leader import ASK_TIMEOUT, BLOCKING_BYTES_MAX, JOB_WRITES, WATCH_INTERVAL, WATCH_TIMEOUT, LeaderSearch, Role
 from ._logs import log
 from ._pins import TrustStore
 from ._resolver import WAIT_MAX, Resolver, host_named
@@ -128,14 +129,16 @@ class _Server:
         # By the pin of the token. A new token must not use a connection in clear, or one that another CA verified.
         self._idle: dict[str, list[Connection]] = {}
         self.responded_at = self.failed_at = float("-inf")
+        #: The role in its last response; `None` after a failure.
+        self.role: Role | None = None
         #: When a connection last failed, for which pin, and why.
         self._failure: tuple[float, str, OSError] = float("-inf"), "", OSError()
         # A thousand tasks that begin at once need fewer connections, when the first ones are free again soon.
         self._connecting = asyncio.Semaphore(_CONNECTS_MAX) if by_loop else nullcontext()
         self._fetching = asyncio.Lock() if by_loop else nullcontext()
 
-    async def connect(self, io: IOBackend, token: Secret, handshake_timeout: float) -> Connection:
-        """Return an open connection that may carry this token. Raises `OSError`."""
+    async def connect(self, io: IOBackend, token: Secret, handshake_timeout: float, *, is_optional: bool = False) -> Connection:
+        """Return an open connection that may carry this token. Raises `OSError`, and soon if the connection `is_optional`."""
         pin, asked_at = self._trust.pin_for(token), monotonic()
         if pin and pin not in self._trust.authorities:
             async with self._fetching:
@@ -146,11 +149,15 @@ class _Server:
             if connection := self._reuse(token):
                 return connection
             with self._attempt(token, asked_at):
-                return await self._open(io, self._tls(token, handshake_timeout))
+                return await self._open(io, self._tls(token, handshake_timeout), is_optional=is_optional)
 
-    def keep(self, connection: Connection, token: Secret) -> None:
+    def note_failure(self) -> None:
+        """Ask this server last for a while."""
+        self.failed_at, self.role = monotonic(), None
+
+    def keep(self, connection: Connection, token: Secret, response: Response) -> None:
         """Take back a connection from `connect` whose response has come."""
-        self.responded_at = monotonic()
+        self.responded_at, self.role = monotonic(), Role.of(response)
         if connection.is_open:
             self._idle.setdefault(token.pin, []).append(connection)
 
@@ -228,13 +235,16 @@ class _Server:
             f"{self.url} doesn't send the cluster's CA: {message}. {self.prefix_advice(response) or _pins.PROXY_ADVICE}"
         )
 
-    async def _open(self, io: IOBackend, tls: TlsOptions | None) -> Connection:
+    async def _open(self, io: IOBackend, tls: TlsOptions | None, *, is_optional: bool = False) -> Connection:
         if self._host.prepare(has_tls=tls is not None):
             while self._host.look_up.is_running(WAIT_MAX):
+                if is_optional and not self._host.look_up.is_running(ASK_TIMEOUT):
+                    raise TimeoutError(f"looking up {self.host} timed out")
                 await io.sleep(POLL_INTERVAL)
         addresses = self._host.at(self.port)
         error: OSError = ConnectionError(f"{self.host} has no address")
-        for timeout in (_FIRST_CONNECT_TIMEOUT, _CONNECT_TIMEOUT) if len(addresses) > 1 else (_CONNECT_TIMEOUT,):
+        timeouts = (_FIRST_CONNECT_TIMEOUT, _CONNECT_TIMEOUT) if len(addresses) > 1 else (_CONNECT_TIMEOUT,)
+        for timeout in (ASK_TIMEOUT,) if is_optional else timeouts:
             for address in addresses:
                 try:
                     begun = monotonic()
@@ -258,6 +268,7 @@ class ServerPool:
         self._settings, self._io = settings, io
         self._resolver = Resolver(settings.urls)
         self._preferred = 0
+        self._search = LeaderSearch()
 
     def close(self) -> None:
         """End the connections that no call uses."""
@@ -293,39 +304,48 @@ class ServerPool:
         wrong: set[str] = set()
         warns_at = 0.0
         last: Exception | None = None
+        is_job_write = path in JOB_WRITES and not waits and (self._io.by_loop or len(body) <= BLOCKING_BYTES_MAX)
         while True:
             server, token = self._next(monotonic()), access.current
+            follower = None
+            if is_job_write and (leader := await self._leader_of(server, token, deadline)):
+                server, follower = leader, server
             is_unavailable = False
             handshake = _CONNECT_TIMEOUT if self._has_another(server) else _HANDSHAKE_TIMEOUT
+            handshake = ASK_TIMEOUT if follower else min(handshake, max(deadline - monotonic(), _FIRST_CONNECT_TIMEOUT))
             try:
-                connection = await server.connect(
-                    self._io, token, min(handshake, max(deadline - monotonic(), _FIRST_CONNECT_TIMEOUT))
-                )
+                connection = await server.connect(self._io, token, handshake, is_optional=follower is not None)
             except OSError as error:
                 last = error
                 # A busy program may fail to connect in time, while the server serves its other calls.
                 was_reached |= isinstance(error, HandshakeError) or server.responded_at > begun
                 wrong |= {server.url} if isinstance(error, WrongServerError) else set()
-                server.failed_at = monotonic()
+                server.note_failure()
+                if follower:
+                    continue
             else:
                 was_reached = True
                 try:
                     response = await self._request(
-                        server, connection, token, server.request(method, path, token, body), deadline
+                        server, connection, token, server.request(method, path, token, body), deadline, follower
                     )
+                    # The leader's access file or proxy may refuse what the follower's accepts.
+                    if follower and 300 <= response.status < 500 and Role.of(response) is None:
+                        is_job_write = False
+                        continue
                     if response.status in REFUSALS and monotonic() < deadline and access.renew(token, is_refused=True):
                         continue
                     parsed = _parse(response, server, access)
                 except WrongServerError as error:
                     last = error
                     wrong.add(server.url)
-                    server.failed_at = monotonic()
+                    server.note_failure()
                 except OSError as error:
                     last, was_sent = error, True
-                    server.failed_at = monotonic()
+                    server.note_failure()
                 else:
                     if response.status < 400:
-                        self._preferred = self._servers.index(server)
+                        self._preferred = self._preferred if follower else self._servers.index(server)
                         server.failed_at = float("-inf")
                         return parsed
                     if response.status == 401:
@@ -338,7 +358,7 @@ class ServerPool:
                         raise refusal
                     is_unavailable = refusal.code in _SERVER_UNAVAILABLE
                     if is_unavailable:
-                        server.failed_at = monotonic()
+                        server.note_failure()
                     backoff = max(backoff, float(refusal.details.get("retry_after_ms", 0)) / 1000)
             if isinstance(last, OSError):
                 self._resolver.refresh(has_failed=True, is_awaited=not self._has_another(server))
@@ -384,14 +404,47 @@ class ServerPool:
         now = monotonic()
         return any(now - other.failed_at >= _FAILURE_COOLDOWN for other in self._servers if other is not server)
 
+    async def _leader_of(self, follower: _Server, token: Secret, deadline: float) -> _Server | None:
+        """Return the server that a follower forwards to, if it is known or a search finds it."""
+        if (role := follower.role) is None or role.leads:
+            return None
+        wanted, now = Role(role.leader, leads=True), monotonic()
+        others = [it for it in self._servers if it is not follower and now - it.failed_at >= _FAILURE_COOLDOWN]
+        if known := next((it for it in others if it.role == wanted), None):
+            return known
+        for server in others if self._search.count_write(role.leader) else ():
+            # The search must leave the call enough time.
+            if deadline - monotonic() > _CONNECT_TIMEOUT:
+                await self._probe(server, token, is_for_role=True)
+            if server.role == wanted:
+                return server
+        return None
+
+    async def _watch(self, connection: Connection, follower: _Server, token: Secret, deadline: float) -> Response | None:
+        """Wait briefly for the leader's response. Raises `ConnectionError` once the follower names another leader."""
+        role, until = follower.role, min(monotonic() + WATCH_TIMEOUT, deadline)
+        while (response := await connection.read_response(WATCH_INTERVAL)) is None and monotonic() < until:
+            if self._search.take_watch() and not await self._probe(follower, token, is_for_role=True):
+                break
+            if role and (current := follower.role) and current.leader != role.leader:
+                raise ConnectionError(f"{role.leader} is no longer the leader")
+        return response
+
     async def _request(
-        self, server: _Server, connection: Connection, token: Secret, request: Request, deadline: float
+        self,
+        server: _Server,
+        connection: Connection,
+        token: Secret,
+        request: Request,
+        deadline: float,
+        follower: _Server | None,
     ) -> Response:
-        """Wait for a response for as long as the server lives."""
+        """Wait for a response for as long as the server lives. `follower` is the server that the request bypasses."""
         quiet = _HEALTH_CHECK_AFTER
         try:
             connection.send_request(request)
-            while (response := await connection.read_response(min(quiet, max(deadline - monotonic(), 0)))) is None:
+            early = await self._watch(connection, follower, token, deadline) if follower else None
+            while (response := early or await connection.read_response(min(quiet, max(deadline - monotonic(), 0)))) is None:
                 if monotonic() >= deadline:
                     raise TimeoutError(f"no response from {server.url}")
                 if self._has_another(server) and not await self._is_alive(server, token, quiet):
@@ -400,25 +453,26 @@ class ServerPool:
         except BaseException:
             connection.close()
             raise
-        server.keep(connection, token)
+        server.keep(connection, token, response)
         return response
 
     async def _is_alive(self, server: _Server, token: Secret, quiet: float) -> bool:
         """Ask for its health, unless it has said something since."""
-        if monotonic() - server.responded_at < quiet:
-            return True
-        connection = None
-        try:
-            connection = await server.connect(self._io, token, _CONNECT_TIMEOUT)
-            connection.send_request(server.request("GET", "/health", token))
-            if await connection.read_response(_HEALTH_CHECK_TIMEOUT + server.connect_time) is None:
-                raise TimeoutError
-        except OSError:
-            if connection is not None:
-                connection.close()
-            return False
-        server.keep(connection, token)
-        return True
+        return monotonic() - server.responded_at < quiet or await self._probe(server, token)
+
+    async def _probe(self, server: _Server, token: Secret, *, is_for_role: bool = False) -> bool:
+        """Return whether a server responds, and refresh its role. `/ready` fails at a leader that is shutting down."""
+        path, handshake = ("/ready", ASK_TIMEOUT) if is_for_role else ("/health", _CONNECT_TIMEOUT)
+        with suppress(OSError), ExitStack() as on_failure:
+            connection = await server.connect(self._io, token, handshake, is_optional=is_for_role)
+            on_failure.callback(connection.close)
+            connection.send_request(server.request("GET", path, token))
+            timeout = ASK_TIMEOUT if is_for_role else _HEALTH_CHECK_TIMEOUT + server.connect_time
+            if response := await connection.read_response(timeout):
+                on_failure.pop_all()
+                server.keep(connection, token, response)
+                return True
+        return False
 
 
 def _parse(response: Response, server: _Server, access: AccessToken) -> dict[str, Any]:

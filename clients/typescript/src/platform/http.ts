@@ -4,7 +4,7 @@ import * as http from "node:http";
 import * as https from "node:https";
 import type { TLSSocket } from "node:tls";
 
-import { whenConnected } from "./connect-timeouts.js";
+import { hostOf, whenConnected } from "./connect-timeouts.js";
 import { USER_AGENT, WrongServerError, pinIn, type HttpResponse, type Platform } from "./platform.js";
 import { lookupFor, resolverFor } from "./resolver.js";
 import { reload } from "./token.js";
@@ -44,12 +44,35 @@ export function senderTo(servers: string[]): Platform["sendRequest"] {
   };
 }
 
+/** A parsed address, and the options of `request` that follow from it. */
+interface Target {
+  url: URL;
+  isSecure: boolean;
+  hostname: string;
+  port: number | undefined;
+  path: string;
+}
+
+/** How many addresses stay parsed. Those with a job's id would pile up. */
+const TARGETS_MAX = 64;
+const targets = new Map<string, Target>();
+
+function targetOf(address: string): Target {
+  let target = targets.get(address);
+  if (target === undefined) {
+    const url = new URL(address);
+    target = { url, isSecure: url.protocol === "https:", hostname: hostOf(url), port: Number(url.port) || undefined, path: url.pathname + url.search };
+    if (targets.size === TARGETS_MAX) targets.clear();
+    targets.set(address, target);
+  }
+  return target;
+}
+
 const send: Platform["sendRequest"] = async (address, method, body, { accessToken, authorities }, signal, onSent) => {
   const pinOfToken = pinIn(accessToken);
   // A token with a pin is never sent in clear.
-  const url = new URL(pinOfToken === undefined ? address : address.replace(/^http:/, "https:"));
+  const { url, isSecure, hostname, port, path } = targetOf(pinOfToken === undefined ? address : address.replace(/^http:/, "https:"));
   const pin = authorities === undefined ? pinOfToken : undefined;
-  const isSecure = url.protocol === "https:";
   let agent = isSecure ? agents.https : agents.http;
   if (pin !== undefined) agent = await agentPinning(pin, url, signal);
   else if (isSecure && authorities !== undefined) agent = agentTrusting(authorities);
@@ -58,14 +81,16 @@ const send: Platform["sendRequest"] = async (address, method, body, { accessToke
   return new Promise<HttpResponse>((resolve, reject) => {
     let isConnected = false;
     // Passing the URL and the signal to `request` would cost a fifth of a call's CPU time.
-    const [{ protocol, port }, hostname, path] = [url, url.hostname.replace(/^\[|\]$/g, ""), url.pathname + url.search];
-    const options = { protocol, hostname, port: Number(port) || undefined, path, method, headers, agent, lookup: lookupFor(isSecure) };
+    const options: https.RequestOptions = { protocol: url.protocol, hostname, port, path, method, headers, agent, lookup: lookupFor(isSecure) };
+    // Otherwise the agent derives a name for TLS on each request, even without TLS.
+    if (!isSecure) options.servername = "";
     const request = (isSecure ? https : http).request(options, (incoming) => {
       const parts: Buffer[] = [];
       incoming.on("data", (part: Buffer) => parts.push(part));
       incoming.on("error", reject);
       incoming.on("end", () => {
-        resolve({ status: incoming.statusCode ?? 0, body: Buffer.concat(parts).toString("utf8") });
+        const { "x-queue-node": node, "x-queue-leader": leader } = incoming.headers as Record<string, string | undefined>;
+        resolve({ status: incoming.statusCode ?? 0, body: Buffer.concat(parts).toString("utf8"), node, leader });
       });
     });
     request.on("socket", (socket) => {

@@ -1,5 +1,6 @@
 // What differs between Node and a browser.
 
+import type { RequestSignal } from "../cancellation.js";
 import type { HeldLease, LostLease, HeartbeatCommand } from "../heartbeat-messages.js";
 import type { LoggedJob } from "../logs.js";
 
@@ -15,6 +16,9 @@ export const CURRENT_TOKEN = "quorate.currentToken";
 export interface HttpResponse {
   status: number;
   body: string;
+  /** The headers `X-Queue-Node` and `X-Queue-Leader`. */
+  node: string | undefined;
+  leader: string | undefined;
 }
 
 /** A client's access token. */
@@ -129,7 +133,7 @@ export interface Platform {
   /** The name of a worker that has none. */
   host: () => string;
   /** Sends a request. Rejects with `NotSentError` when no connection came about, and with `WrongServerError` when this is no server. */
-  sendRequest: (url: string, method: string, body: string, access: AccessSettings, signal: AbortSignal, onSent?: () => void) => Promise<HttpResponse>;
+  sendRequest: (url: string, method: string, body: string, access: AccessSettings, signal: RequestSignal, onSent?: () => void) => Promise<HttpResponse>;
   /** The resolver for these servers. It does nothing in a browser. */
   resolverFor: (urls: string[]) => Resolver;
   /** Calls back once those who are about to ask have asked. */

@@ -8,6 +8,7 @@ import { Agent, type AgentOptions } from "node:https";
 import { isIP } from "node:net";
 import { connect, createSecureContext, type DetailedPeerCertificate } from "node:tls";
 
+import type { RequestSignal } from "../cancellation.js";
 import { hostOf, whenConnected } from "./connect-timeouts.js";
 import { WrongServerError, NotSentError } from "./platform.js";
 import { lookupFor } from "./resolver.js";
@@ -29,7 +30,7 @@ export function agentTrusting(authorities: string): Agent {
 }
 
 /** Returns connections that trust the CA with this pin alone. Rejects with `NotSentError`, or `WrongServerError` for another CA. */
-export function agentPinning(pin: string, url: URL, signal: AbortSignal): Agent | Promise<Agent> {
+export function agentPinning(pin: string, url: URL, signal: RequestSignal): Agent | Promise<Agent> {
   const agent = agents.get(pin);
   if (agent !== undefined) return agent;
   const key = `${pin} ${url.host}`;

@@ -1,5 +1,6 @@
 // A browser, or whatever has `fetch`. A node serves no page of another origin, so that the page comes through the same proxy.
 
+import type { RequestSignal } from "../cancellation.js";
 import { Heartbeater } from "../heartbeat.js";
 import { pinIn, USER_AGENT, type HttpResponse, type Platform } from "./platform.js";
 
@@ -25,8 +26,10 @@ export const platform: Platform = {
     if (!("location" in globalThis)) headers["User-Agent"] = USER_AGENT;
     // A token with a pin is never sent in clear. `fetch` can't check the pin: it trusts the CAs of the browser.
     const target = pinIn(accessToken) === undefined ? url : url.replace(/^http:/, "https:");
-    const response = await fetch(target, { method, headers, signal, ...(method === "GET" ? {} : { body }) });
-    return { status: response.status, body: await response.text() };
+    const response = await fetch(target, { method, headers, signal: nativeSignal(signal), ...(method === "GET" ? {} : { body }) });
+    // A mock of `fetch` may return no headers.
+    const [node, leader] = ["x-queue-node", "x-queue-leader"].map((name) => (response as Partial<Response>).headers?.get(name) ?? undefined);
+    return { status: response.status, body: await response.text(), node, leader };
   },
 
   resolverFor: () => ({ refresh: () => undefined, isResolving: () => false, changedAt: () => -Infinity }),
@@ -58,3 +61,11 @@ export const platform: Platform = {
   originOf: () => [],
   registerWorker: () => () => undefined,
 };
+
+function nativeSignal(signal: RequestSignal): AbortSignal {
+  if (signal instanceof AbortSignal) return signal;
+  if (signal.aborted) return AbortSignal.abort(signal.reason);
+  const controller = new AbortController();
+  signal.addEventListener("abort", () => { controller.abort(signal.reason); });
+  return controller.signal;
+}

@@ -1,0 +1,86 @@
+"""A client whose first server follows, and whose second server leads."""
+
+import asyncio
+import threading
+import time
+
+import pytest
+from servers import AUTHORITY, ScriptedHandler, ScriptedServer
+
+import quorate
+from quorate import _leader
+
+FAULTS = {
+    "closes": lambda it: setattr(it, "close_connection", True),
+    "proxy refuses": lambda it: it.say(413, "too large"),
+    "stops": lambda it: it.reply(503, {"code": "shutting_down", "error": "No.", "retryable": True}),
+    "denies": lambda it: it.reply(403, {"code": "forbidden", "error": "No."}),
+}
+
+
+class Member(ScriptedHandler):
+    """Responds with its server's name. A fault affects only writes, so health checks don't notice it."""
+
+    def answer(self, _):
+        self.server.paths.append(self.path)
+        if self.command == "POST" and self.server.fault:
+            return self.server.fault(self)
+        return self.reply(200, {"by": self.server.name})
+
+    def reply(self, status, body):
+        self.say(status, body, f"X-Queue-Node: {self.server.name}\r\nX-Queue-Leader: {self.server.leader}\r\n")
+
+
+@pytest.fixture(params=["sync", "asyncio"])
+def cluster(request):
+    """A function that posts and returns who responded, the follower, and the leader. Writes have moved to the leader."""
+    with ScriptedServer(Member) as follower, ScriptedServer(Member) as leader, asyncio.Runner() as runner:
+        for name, server in {"n1": follower, "n2": leader}.items():
+            server.name, server.leader, server.fault, server.paths = name, "n2", None, []
+        make, run = (quorate.Client, lambda it: it) if request.param == "sync" else (quorate.AsyncClient, runner.run)
+        client = make([follower.address, leader.address], access_token=AUTHORITY.token)
+
+        def post(path="/work/add", **options):
+            return run(client.call("POST", path, {}, **options))["by"]
+
+        deadline = time.monotonic() + 60
+        while post() != "n2":
+            assert time.monotonic() < deadline
+        yield post, follower, leader
+        run(client.close())
+
+
+def test_only_job_writes_go_to_the_leader(cluster):
+    post, *_ = cluster
+    assert [post("/admin/reload"), post("/work/claim", waits=1), post("/work/complete_batch")] == ["n1", "n1", "n2"]
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+def test_a_failing_leader_costs_one_attempt(cluster, fault):
+    post, _, leader = cluster
+    leader.fault, leader.paths = FAULTS[fault], []
+    assert {post() for _ in range(5)} == {"n1"}
+    assert leader.paths.count("/work/add") == 1
+
+
+def test_a_write_leaves_a_replaced_leader(cluster, request, monkeypatch):
+    post, follower, leader = cluster
+    monkeypatch.setattr("quorate._servers.ASK_TIMEOUT", 10)
+    monkeypatch.setattr("quorate._servers.WATCH_TIMEOUT", 10)
+    ended = threading.Event()
+    request.addfinalizer(ended.set)
+    leader.fault, follower.leader = lambda _: ended.wait(60), "n1"
+    assert post() == "n1"
+
+
+def test_writes_leave_an_address_that_no_longer_leads(cluster):
+    post, _, balancer = cluster
+    balancer.name = "n3"
+    assert [post(), post()] == ["n3", "n1"]
+
+
+def test_searches_for_the_same_leader_become_rare(monkeypatch):
+    search = _leader.LeaderSearch()
+    for now, leader, expected in [(0, "n2", 1), (5, "n2", 1), (10, "n2", 0), (15, "n2", 1), (15, "n3", 1)]:
+        monkeypatch.setattr(_leader, "monotonic", lambda now=now: now)
+        assert sum(search.count_write(leader) for _ in range(100)) == expected

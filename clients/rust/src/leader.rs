@@ -1,0 +1,98 @@
+//! Sends the writes of jobs straight to the leader, if it is among the client's servers.
+//!
+//! Responses name their server and its leader, so the spelling of addresses doesn't matter. All other calls stay at the
+//! client's current server: a follower carries long polls through a failover, and reports that a hung leader is replaced.
+
+use std::time::Duration;
+
+use hyper::{Response, StatusCode};
+use tokio::time::Instant;
+
+/// How long a server may take to say who leads, including a new connection. A more distant leader isn't called directly.
+pub(super) const ASK_TIMEOUT: Duration = Duration::from_millis(100);
+/// How often the follower is asked who leads, while the leader is silent.
+pub(super) const WATCH_INTERVAL: Duration = Duration::from_millis(50);
+/// How many writes go through a follower before a search. A short program would gain nothing from one.
+const SEARCH_AFTER_WRITES: u32 = 16;
+/// The first pause between two searches for the same leader. It doubles up to `SEARCH_PAUSE_MAX`.
+const SEARCH_PAUSE_MIN: Duration = Duration::from_secs(5);
+const SEARCH_PAUSE_MAX: Duration = Duration::from_mins(10);
+
+/// Whether this path adds, claims or finishes jobs, alone or in a batch.
+pub(super) fn is_job_write(path: &str) -> bool {
+    let path = path.trim_end_matches("_batch");
+    matches!(path, "/work/add" | "/work/claim" | "/work/complete" | "/work/fail")
+}
+
+/// A server's role, with the leader's name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Role {
+    Leads(String),
+    Follows(String),
+}
+
+impl Role {
+    /// The role that a response shows. `None` if its server knows no leader, is unavailable or refuses this client.
+    pub(super) fn of<B>(response: &Response<B>) -> Option<Self> {
+        let (status, headers) = (response.status(), response.headers());
+        let is_denied = matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
+        let (node, leader) = (headers.get("x-queue-node")?, headers.get("x-queue-leader")?);
+        if is_denied || status.is_server_error() || leader.is_empty() {
+            return None;
+        }
+        let name = leader.to_str().ok()?.to_owned();
+        Some(if node == leader { Self::Leads(name) } else { Self::Follows(name) })
+    }
+
+    pub(super) fn leader(&self) -> &str {
+        let (Self::Leads(name) | Self::Follows(name)) = self;
+        name
+    }
+}
+
+/// A write's route past a follower.
+#[derive(Debug)]
+pub(super) struct DirectRoute {
+    pub(super) leader_index: usize,
+    pub(super) leader_name: String,
+    pub(super) follower_index: usize,
+}
+
+/// Limits how often the calls of a client ask who leads.
+#[derive(Debug, Default)]
+pub(super) struct LeaderSearch {
+    leader: String,
+    writes: u32,
+    pause: Duration,
+    searched: Option<Instant>,
+    watched: Option<Instant>,
+}
+
+impl LeaderSearch {
+    /// Counts a write that a follower forwards to this leader. Returns whether the caller must search now.
+    pub(super) fn count_write(&mut self, leader: String) -> bool {
+        if self.leader != leader {
+            *self = Self { leader, ..Self::default() };
+        }
+        self.writes = self.writes.saturating_add(1);
+        let is_due = self.writes >= SEARCH_AFTER_WRITES
+            && self.searched.is_none_or(|at| at.elapsed() >= self.pause);
+        if is_due {
+            (self.writes, self.searched) = (0, Some(Instant::now()));
+            self.pause = (self.pause * 2).clamp(SEARCH_PAUSE_MIN, SEARCH_PAUSE_MAX);
+        }
+        is_due
+    }
+
+    /// Returns whether it is the caller's turn to ask the follower about a silent leader.
+    pub(super) fn take_watch(&mut self) -> bool {
+        let is_due = self.watched.is_none_or(|at| at.elapsed() >= WATCH_INTERVAL);
+        if is_due {
+            self.watched = Some(Instant::now());
+        }
+        is_due
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,64 @@
+// A client whose first server follows, and whose second server leads.
+
+import assert from "node:assert/strict";
+import { createServer } from "node:http";
+import { test } from "node:test";
+
+import { Client } from "quorate";
+
+import { listen } from "./server.js";
+
+/** A server that responds with its name. A fault affects only writes, so health checks don't notice it. */
+async function member(t, name) {
+  const it = { name, leader: "n2", writes: 0, fault: undefined };
+  const server = createServer((request, response) => {
+    const say = (status, body) => response.writeHead(status, { "X-Queue-Node": it.name, "X-Queue-Leader": it.leader }).end(JSON.stringify(body));
+    if (request.method === "POST") it.writes += 1;
+    if (request.method === "POST" && it.fault) it.fault(say, response);
+    else say(200, { by: it.name });
+  });
+  t.after(() => server.close().closeAllConnections());
+  return Object.assign(it, { address: `127.0.0.1:${await listen(server)}` });
+}
+
+/** Returns once the writes have moved to the leader. `post` returns who responded. */
+async function atLeader(t) {
+  const [follower, leader] = [await member(t, "n1"), await member(t, "n2")];
+  const client = new Client({ addresses: [follower.address, leader.address], accessToken: "plain" });
+  const post = async (path = "/work/add", options = {}) => (await client.call("POST", path, {}, options)).by;
+  for (const deadline = Date.now() + 60_000; (await post()) !== "n2"; ) assert.ok(Date.now() < deadline);
+  return { post, follower, leader };
+}
+
+test("only job writes go to the leader", async (t) => {
+  const { post } = await atLeader(t);
+  assert.equal(await post("/admin/reload"), "n1");
+  assert.equal(await post("/work/claim", { waitsMs: 1000 }), "n1");
+  assert.equal(await post("/work/complete_batch"), "n2");
+});
+
+test("a failing leader costs one attempt", async (t) => {
+  for (const fault of [
+    (_, response) => response.destroy(),
+    (_, response) => response.writeHead(413).end("too large for the proxy"),
+    (say) => say(503, { code: "shutting_down", error: "No.", retryable: true }),
+    (say) => say(403, { code: "forbidden", error: "No." }),
+  ]) {
+    const { post, leader } = await atLeader(t);
+    Object.assign(leader, { fault, writes: 0 });
+    for (let count = 0; count < 5; count += 1) assert.equal(await post(), "n1");
+    assert.equal(leader.writes, 1);
+  }
+});
+
+test("a write leaves a replaced leader", async (t) => {
+  const { post, follower, leader } = await atLeader(t);
+  leader.fault = () => { follower.leader = "n1"; };
+  assert.equal(await post(), "n1");
+});
+
+test("writes leave an address that no longer leads", async (t) => {
+  const { post, leader: balancer } = await atLeader(t);
+  balancer.name = "n3";
+  assert.deepEqual([await post(), await post()], ["n3", "n1"]);
+});
