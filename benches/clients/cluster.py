@@ -92,13 +92,14 @@ def wait_until(condition: Callable[[], Any], what: str, seconds: float = 60) -> 
 
 
 class Cluster:
-    """Three voters with an empty queue. They end with the `with` block, and their data goes."""
+    """Three voters, or one, with an empty queue. They end with the `with` block, and their data goes."""
 
-    def __init__(self, *, is_closed: bool = False) -> None:
+    def __init__(self, *, is_closed: bool = False, is_single: bool = False) -> None:
+        self._numbers = VOTERS[:1] if is_single else VOTERS
         self._program = built("--bin", "queue", variable="QUEUE_BIN")
         self._home = tempfile.TemporaryDirectory(prefix="queue-bench-")
         self._voters: dict[int, subprocess.Popen[bytes]] = {}
-        self.address = ",".join(f"http://127.0.0.1:{PORT + voter}" for voter in VOTERS)
+        self.address = ",".join(f"http://127.0.0.1:{PORT + voter}" for voter in self._numbers)
         self.folder = Path(self._home.name)
         #: Of a closed cluster: the file with its CA, and a token for `admin`.
         self.authority, self.token = self.folder / "ca.pem", ""
@@ -113,13 +114,13 @@ class Cluster:
             if self._is_closed:
                 self._operate("keygen", "--cluster", str(self.folder / "key"))
                 self._environment["QUEUE_CLUSTER_KEY_FILE"] = str(self.folder / "key")
-            for voter in VOTERS:
+            for voter in self._numbers:
                 self.start(voter)
             if self._is_closed:
                 self.authority.write_text(self._operate("ca"))
                 self.token = self._operate("token", "create", "bench", "--scope", "admin").strip()
             leader = wait_until(self.leader, "no leader")
-            # Clients use their first address, and a request costs more through a follower.
+            # Clients up to 0.5 use their first address, and a request costs more through a follower.
             addresses = self.address.split(",")
             self.address = ",".join([addresses.pop(VOTERS.index(leader)), *addresses])
         except BaseException:
@@ -144,14 +145,15 @@ class Cluster:
                 [
                     *(self._program, "serve", "--node-id", f"n{voter}", "--data-dir", str(home / f"n{voter}")),
                     *("--listen", f"127.0.0.1:{PORT + voter}", "--peer-listen", f"127.0.0.1:{PORT + 100 + voter}"),
-                    *("--bootstrap-expect", "3", "--join", peers),
+                    *("--bootstrap-expect", str(len(self._numbers))),
+                    *(("--join", peers) if len(self._numbers) > 1 else ()),
                 ],
                 env=self._environment,
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
             )
-        if len(self._voters) == len(VOTERS):
+        if len(self._voters) == len(self._numbers):
             wait_until(lambda: self._get(voter, "/ready"), f"voter {voter} is not ready")
 
     def kill(self, voter: int) -> None:

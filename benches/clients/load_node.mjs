@@ -5,8 +5,8 @@ import { pathToFileURL } from "node:url";
 
 const PAYLOAD = "x".repeat(128);
 const MS = 1000;
-/** How long a client adds jobs before it is measured, ms. Node compiles its code meanwhile. */
-const WARM_UP_MS = 3000;
+/** How many jobs a client adds before it is measured. V8 optimizes by calls, so a fixed time would favour the faster client. */
+const WARM_UP_ADDS = 5000;
 const CALLERS = 64;
 /** How many jobs wait for the workers: more than they do in the time. */
 const JOBS = 30_000;
@@ -85,7 +85,7 @@ async function bullmq({ Queue, Worker }) {
 
 const [name, module] = process.argv.slice(2);
 const { add, addAll, start, close } = await { quorate, bullmq }[name](await import(pathToFileURL(module)));
-for (const ends = performance.now() + WARM_UP_MS; performance.now() < ends; ) await add();
+for (let count = 0; count < WARM_UP_ADDS; count++) await add();
 await adds("add, 1 task", 1, add);
 await adds(`add, ${CALLERS} tasks`, CALLERS, add);
 const begun = performance.now();
