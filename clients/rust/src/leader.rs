@@ -12,6 +12,8 @@ use tokio::time::Instant;
 pub(super) const ASK_TIMEOUT: Duration = Duration::from_millis(100);
 /// How often the follower is asked who leads, while the leader is silent.
 pub(super) const WATCH_INTERVAL: Duration = Duration::from_millis(50);
+/// The pause after a follower hasn't responded. Each such request costs it a new connection.
+const WATCH_PAUSE: Duration = Duration::from_secs(1);
 /// How many writes go through a follower before a search. A short program would gain nothing from one.
 const SEARCH_AFTER_WRITES: u32 = 16;
 /// The first pause between two searches for the same leader. It doubles up to `SEARCH_PAUSE_MAX`.
@@ -65,7 +67,7 @@ pub(super) struct LeaderSearch {
     writes: u32,
     pause: Duration,
     searched: Option<Instant>,
-    watched: Option<Instant>,
+    next_watch: Option<Instant>,
 }
 
 impl LeaderSearch {
@@ -84,13 +86,19 @@ impl LeaderSearch {
         is_due
     }
 
-    /// Returns whether it is the caller's turn to ask the follower about a silent leader.
+    /// Returns whether it is the caller's turn to ask the follower about a silent leader. The next turn comes after
+    /// `WATCH_PAUSE`, unless the follower responds.
     pub(super) fn take_watch(&mut self) -> bool {
-        let is_due = self.watched.is_none_or(|at| at.elapsed() >= WATCH_INTERVAL);
+        let is_due = self.next_watch.is_none_or(|at| at <= Instant::now());
         if is_due {
-            self.watched = Some(Instant::now());
+            self.next_watch = Some(Instant::now() + WATCH_PAUSE);
         }
         is_due
+    }
+
+    /// Notes that the follower has responded to the request of this time.
+    pub(super) fn note_watch_response(&mut self, asked_at: Instant) {
+        self.next_watch = Some(asked_at + WATCH_INTERVAL);
     }
 }
 

@@ -262,11 +262,10 @@ impl Transport {
         None
     }
 
-    /// Refreshes a server's role, unless the server has failed recently.
-    async fn ask_role(&self, server_index: usize) {
-        if !self.servers.is_avoided(server_index) {
-            _ = timeout(ASK_TIMEOUT, self.probe(server_index)).await;
-        }
+    /// Refreshes a server's role, unless the server has failed recently. Returns whether it responded.
+    async fn ask_role(&self, server_index: usize) -> bool {
+        !self.servers.is_avoided(server_index)
+            && timeout(ASK_TIMEOUT, self.probe(server_index)).await.unwrap_or(false)
     }
 
     /// Waits until the route's follower names another leader. A leader that is only slow keeps its request.
@@ -275,8 +274,9 @@ impl Transport {
         loop {
             sleep(WATCH_INTERVAL).await;
             let must_ask = self.servers.search().take_watch();
-            if must_ask {
-                Box::pin(self.ask_role(route.follower_index)).await;
+            let asked_at = Instant::now();
+            if must_ask && Box::pin(self.ask_role(route.follower_index)).await {
+                self.servers.search().note_watch_response(asked_at);
             }
             let role = self.servers.role(route.follower_index);
             if role.is_some_and(|role| role.leader() != route.leader_name) {

@@ -59,6 +59,8 @@ async fn a_write_leaves_a_replaced_leader() {
     let (client, follower, leader) = at_leader().await;
     leader.set_write_reply(Reply::Hang);
     follower.set_names("n1", "n1");
+    // A slow machine may have paused the watch while the writes moved.
+    tokio::time::sleep(WATCH_PAUSE).await;
     let before = follower.asked().len();
     assert_eq!(add(&client).await, "n1");
     assert_eq!(follower.asked()[before].0, "/ready", "the follower is asked who leads");
@@ -74,4 +76,17 @@ async fn searches_for_the_same_leader_become_rare() {
         advance(SEARCH_PAUSE_MIN).await;
     }
     assert_eq!(searches("n3"), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_follower_is_asked_rarely() {
+    let mut search = LeaderSearch::default();
+    assert!(search.take_watch());
+    search.note_watch_response(Instant::now());
+    advance(WATCH_INTERVAL).await;
+    assert!(search.take_watch());
+    advance(WATCH_INTERVAL).await;
+    assert!(!search.take_watch());
+    advance(WATCH_PAUSE).await;
+    assert!(search.take_watch());
 }
