@@ -13,6 +13,8 @@ from quorate import _leader
 FAULTS = {
     "closes": lambda it: setattr(it, "close_connection", True),
     "proxy refuses": lambda it: it.say(413, "too large"),
+    "proxy fails": lambda it: it.say(500, "broken"),
+    "limits": lambda it: it.reply(429, {"code": "rate_limited", "error": "No.", "retryable": True}),
     "stops": lambda it: it.reply(503, {"code": "shutting_down", "error": "No.", "retryable": True}),
     "denies": lambda it: it.reply(403, {"code": "forbidden", "error": "No."}),
 }
@@ -63,10 +65,11 @@ def test_a_failing_leader_costs_one_attempt(cluster, fault):
     assert leader.paths.count("/work/add") == 1
 
 
-def test_a_write_leaves_a_replaced_leader(cluster, request, monkeypatch):
+@pytest.mark.parametrize("watch_timeout", [10, 0])
+def test_a_write_leaves_a_replaced_leader(cluster, request, monkeypatch, watch_timeout):
     post, follower, leader = cluster
     monkeypatch.setattr("quorate._servers.ASK_TIMEOUT", 10)
-    monkeypatch.setattr("quorate._servers.WATCH_TIMEOUT", 10)
+    monkeypatch.setattr("quorate._servers.WATCH_TIMEOUT", watch_timeout)
     ended = threading.Event()
     request.addfinalizer(ended.set)
     leader.fault, follower.leader = lambda _: ended.wait(60), "n1"
@@ -84,3 +87,12 @@ def test_searches_for_the_same_leader_become_rare(monkeypatch):
     for now, leader, expected in [(0, "n2", 1), (5, "n2", 1), (10, "n2", 0), (15, "n2", 1), (15, "n3", 1)]:
         monkeypatch.setattr(_leader, "monotonic", lambda now=now: now)
         assert sum(search.count_write(leader) for _ in range(100)) == expected
+
+
+def test_a_silent_follower_is_asked_rarely(monkeypatch):
+    search = _leader.LeaderSearch()
+    for now, expected in [(0, True), (0.5, False), (1, True)]:
+        monkeypatch.setattr(_leader, "monotonic", lambda now=now: now)
+        assert search.take_watch() == expected
+    search.note_watch_response(0.9)
+    assert search.take_watch()

@@ -250,6 +250,9 @@ export class Client {
         this.#call("GET", `${jobPath("get", id)}?wait_ms=${waitsMs}`, undefined, { waitsMs, signal }),
       )) as RawJob;
       const job = jobOf(raw);
+      if (raw["tombstone"] === true && raw.state === "completed") {
+        this.warn(`job ${id} completed, but its result is no longer stored; see \`queue retention\``);
+      }
       if (hasEnded(raw.state)) return job;
       if (job.deadLetterOf !== undefined && !hasWarned) {
         hasWarned = true;

@@ -12,6 +12,8 @@ export const JOB_WRITE = /^\/work\/(add|claim|complete|fail)(_batch)?$/;
 export const ASK_TIMEOUT = 100;
 /** How often the follower is asked who leads while the leader is silent, ms. */
 export const WATCH_INTERVAL = 50;
+/** The pause after a follower hasn't responded, ms. Each such request costs it a new connection. */
+const WATCH_PAUSE = 1000;
 /** How many writes go through a follower before a search. A short program would gain nothing from one. */
 const SEARCH_AFTER_WRITES = 16;
 /** The pauses between two searches for the same leader, ms: the first, and the longest. */
@@ -26,15 +28,26 @@ export interface Role {
 
 /** The role in a response; `undefined` if its server knows no leader, is unavailable or refuses this client. */
 export function roleOf({ status, node, leader }: HttpResponse): Role | undefined {
-  return !leader || status >= 500 || status === 401 || status === 403 ? undefined : { leader, leads: node === leader };
+  // A token's rate limits apply to each server, so a limited client returns to its follower.
+  return !leader || status >= 500 || status === 401 || status === 403 || status === 429 ? undefined : { leader, leads: node === leader };
 }
 
-/** Limits how often a client searches for the leader. */
+/** Limits how often the calls of a client ask who leads. */
 export class LeaderSearch {
   #leader = "";
   #writes = 0;
   #pause = 0;
   #searchedAt = -Infinity;
+  #nextWatch = -Infinity;
+
+  /** Asks the follower about a silent leader, if it is the caller's turn. `ask` returns whether the follower responded. */
+  async watch(ask: () => Promise<boolean>): Promise<void> {
+    const askedAt = now();
+    if (askedAt < this.#nextWatch) return;
+    this.#nextWatch = askedAt + WATCH_PAUSE;
+    // Timers may fire slightly early.
+    if (await ask()) this.#nextWatch = askedAt + 0.9 * WATCH_INTERVAL;
+  }
 
   /** Counts a write that a follower forwards to this leader. Returns whether the caller must search now. */
   countWrite(leader: string): boolean {

@@ -35,8 +35,6 @@ interface Server {
   respondedAt: number;
   /** The role in its last response; `undefined` after a failure. */
   role: Role | undefined;
-  /** The request for its role that calls share at the moment. */
-  asking: Promise<void> | undefined;
 }
 
 /** What a client was given of its access; the rest is in the environment. */
@@ -140,8 +138,9 @@ export class ServerPool {
         const send = (): Promise<HttpResponse> => this.#sendRequest(server, follower, method, path, body, stopwatch, deadline, signal);
         const response = await (this.tracer?.untraced(send) ?? send());
         wasReached = true;
-        // The leader's access file or proxy may refuse what the follower's accepts.
+        // The leader's access file, rate limit or proxy may refuse what the follower's accepts.
         if (follower && response.status >= 300 && response.status < 500 && !roleOf(response)) continue;
+        if (follower && response.status >= 500 && !response.node) throw new Error(`the leader's proxy returned HTTP ${response.status}`);
         const parsed = parse(response, server, this.access);
         if (response.status < 400) {
           noteRounded(response.body, parsed);
@@ -230,19 +229,22 @@ export class ServerPool {
     return known;
   }
 
-  /** Refreshes a server's role. `/ready` fails at a leader that is shutting down. */
-  #askRole(server: Server): Promise<void> {
+  /** Refreshes a server's role, and returns whether it responded. `/ready` fails at a leader that is shutting down. */
+  async #askRole(server: Server): Promise<boolean> {
     const ask = (): Promise<HttpResponse> => platform.sendRequest(`${server.url}/ready`, "GET", "", this.access, AbortSignal.timeout(ASK_TIMEOUT));
-    return (server.asking ??= (this.tracer?.untraced(ask) ?? ask())
-      .then((response) => { server.role = roleOf(response); }, () => undefined)
-      .finally(() => { server.asking = undefined; }));
+    try {
+      server.role = roleOf(await (this.tracer?.untraced(ask) ?? ask()));
+      return true;
+    } catch {
+      return false;
+    }
   }
 
   /** Calls back when a follower names another leader, until the timer is cleared. A leader that is only slow keeps its request. */
   #watchLeader(follower: Server, onReplaced: (error: Error) => void): ReturnType<typeof setInterval> {
     const leader = follower.role?.leader;
     return setInterval(() => {
-      void this.#askRole(follower).then(() => {
+      void this.#search.watch(() => this.#askRole(follower)).then(() => {
         if (follower.role && follower.role.leader !== leader) onReplaced(new Error("the leader has changed"));
       });
     }, WATCH_INTERVAL);
@@ -312,7 +314,7 @@ export class ServerPool {
 }
 
 function serverAt(address: string): Server {
-  return { url: baseUrl(address), failedAt: -Infinity, respondedAt: -Infinity, role: undefined, asking: undefined };
+  return { url: baseUrl(address), failedAt: -Infinity, respondedAt: -Infinity, role: undefined };
 }
 
 /** A server's address for messages, with the scheme in use: a token with a pin always uses TLS. */

@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { createServer } from "node:http";
 import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 
 import { Client } from "quorate";
 
@@ -10,10 +11,12 @@ import { listen } from "./server.js";
 
 /** A server that responds with its name. A fault affects only writes, so health checks don't notice it. */
 async function member(t, name) {
-  const it = { name, leader: "n2", writes: 0, fault: undefined };
+  const it = { name, leader: "n2", writes: 0, probes: 0, fault: undefined };
   const server = createServer((request, response) => {
     const say = (status, body) => response.writeHead(status, { "X-Queue-Node": it.name, "X-Queue-Leader": it.leader }).end(JSON.stringify(body));
     if (request.method === "POST") it.writes += 1;
+    else it.probes += 1;
+    if (request.method === "GET" && it.ignoresProbes) return;
     if (request.method === "POST" && it.fault) it.fault(say, response);
     else say(200, { by: it.name });
   });
@@ -41,6 +44,8 @@ test("a failing leader costs one attempt", async (t) => {
   for (const fault of [
     (_, response) => response.destroy(),
     (_, response) => response.writeHead(413).end("too large for the proxy"),
+    (_, response) => response.writeHead(500).end("the proxy is broken"),
+    (say) => say(429, { code: "rate_limited", error: "No.", retryable: true }),
     (say) => say(503, { code: "shutting_down", error: "No.", retryable: true }),
     (say) => say(403, { code: "forbidden", error: "No." }),
   ]) {
@@ -62,3 +67,15 @@ test("writes leave an address that no longer leads", async (t) => {
   balancer.name = "n3";
   assert.deepEqual([await post(), await post()], ["n3", "n1"]);
 });
+
+for (const [kind, intervalMs] of [["responsive", 45], ["silent", 1000]]) {
+  test(`slow writes share their probes of a ${kind} follower`, async (t) => {
+    const { post, follower, leader } = await atLeader(t);
+    Object.assign(follower, { probes: 0, ignoresProbes: kind === "silent" });
+    leader.fault = (say) => setTimeout(say, 600, 200, {});
+    const begun = performance.now();
+    await Promise.all(Array.from({ length: 20 }, (_, index) => sleep(7 * index).then(() => post())));
+    // A slow machine only raises this limit.
+    assert.ok(follower.probes <= 2 + (performance.now() - begun) / intervalMs, `${follower.probes} probes`);
+  });
+}

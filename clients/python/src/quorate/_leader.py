@@ -18,8 +18,10 @@ JOB_WRITES = frozenset(f"/work/{verb}{end}" for verb in ("add", "claim", "comple
 BLOCKING_BYTES_MAX = 64 << 10
 #: How long a server may take to say who leads, s. A more distant leader isn't called directly.
 ASK_TIMEOUT = 0.1
-#: How often the follower is asked who leads while the leader is silent, and for how long, s. Health checks follow.
+#: How often the follower is asked who leads while the leader is silent, and for how long, s. Health checks then ask too.
 WATCH_INTERVAL, WATCH_TIMEOUT = 0.05, 0.5
+#: The pause after a follower hasn't responded, s. Each such request costs it a new connection, and delays a write.
+_WATCH_PAUSE = 1.0
 #: How many writes go through a follower before a search. A short program would gain nothing from one.
 _SEARCH_AFTER_WRITES = 16
 #: The pauses between two searches for the same leader, s: the first, and the longest.
@@ -36,7 +38,8 @@ class Role(NamedTuple):
     def of(cls, response: Response) -> Role | None:
         """Return the role in a response; `None` if its server knows no leader, is unavailable or refuses this client."""
         leader = response.headers.get("x-queue-leader")
-        if not leader or response.status >= 500 or response.status in REFUSALS:
+        # A token's rate limits apply to each server, so a limited client returns to its follower.
+        if not leader or response.status >= 500 or response.status in REFUSALS or response.status == 429:
             return None
         return cls(leader, response.headers.get("x-queue-node") == leader)
 
@@ -46,7 +49,7 @@ class LeaderSearch:
 
     def __init__(self) -> None:
         self._leader, self._writes, self._pause = "", 0, 0.0
-        self._searched_at = self._watched_at = float("-inf")
+        self._searched_at = self._next_watch = float("-inf")
 
     def count_write(self, leader: str) -> bool:
         """Count a write that a follower forwards to this leader. Return whether the caller must search now."""
@@ -60,6 +63,10 @@ class LeaderSearch:
 
     def take_watch(self) -> bool:
         """Return whether it is the caller's turn to ask the follower about a silent leader."""
-        if is_due := monotonic() - self._watched_at >= WATCH_INTERVAL:
-            self._watched_at = monotonic()
+        if is_due := monotonic() >= self._next_watch:
+            self._next_watch = monotonic() + _WATCH_PAUSE
         return is_due
+
+    def note_watch_response(self, asked_at: float) -> None:
+        """Bring the next turn forward, because the follower has responded."""
+        self._next_watch = asked_at + WATCH_INTERVAL

@@ -329,10 +329,12 @@ class ServerPool:
                     response = await self._request(
                         server, connection, token, server.request(method, path, token, body), deadline, follower
                     )
-                    # The leader's access file or proxy may refuse what the follower's accepts.
+                    # The leader's access file, rate limit or proxy may refuse what the follower's accepts.
                     if follower and 300 <= response.status < 500 and Role.of(response) is None:
                         is_job_write = False
                         continue
+                    if follower and response.status >= 500 and "x-queue-node" not in response.headers:
+                        raise ConnectionError(f"the proxy of {server.url} responded with status {response.status}")
                     if response.status in REFUSALS and monotonic() < deadline and access.renew(token, is_refused=True):
                         continue
                     parsed = _parse(response, server, access)
@@ -420,15 +422,13 @@ class ServerPool:
                 return server
         return None
 
-    async def _watch(self, connection: Connection, follower: _Server, token: Secret, deadline: float) -> Response | None:
-        """Wait briefly for the leader's response. Raises `ConnectionError` once the follower names another leader."""
-        role, until = follower.role, min(monotonic() + WATCH_TIMEOUT, deadline)
-        while (response := await connection.read_response(WATCH_INTERVAL)) is None and monotonic() < until:
-            if self._search.take_watch() and not await self._probe(follower, token, is_for_role=True):
-                break
-            if role and (current := follower.role) and current.leader != role.leader:
-                raise ConnectionError(f"{role.leader} is no longer the leader")
-        return response
+    async def _check_leader(self, role: Role, follower: _Server, token: Secret) -> None:
+        """Raise `ConnectionError` if the follower names another leader than `role`."""
+        asked_at = monotonic()
+        if self._search.take_watch() and await self._probe(follower, token, is_for_role=True):
+            self._search.note_watch_response(asked_at)
+        if (current := follower.role) and current.leader != role.leader:
+            raise ConnectionError(f"{role.leader} is no longer the leader")
 
     async def _request(
         self,
@@ -440,13 +440,19 @@ class ServerPool:
         follower: _Server | None,
     ) -> Response:
         """Wait for a response for as long as the server lives. `follower` is the server that the request bypasses."""
-        quiet = _HEALTH_CHECK_AFTER
+        role = (server.role or follower.role) if follower else None
+        quiet, watched_until = (WATCH_INTERVAL, monotonic() + WATCH_TIMEOUT) if follower else (_HEALTH_CHECK_AFTER, 0.0)
         try:
             connection.send_request(request)
-            early = await self._watch(connection, follower, token, deadline) if follower else None
-            while (response := early or await connection.read_response(min(quiet, max(deadline - monotonic(), 0)))) is None:
+            while (response := await connection.read_response(min(quiet, max(deadline - monotonic(), 0)))) is None:
                 if monotonic() >= deadline:
                     raise TimeoutError(f"no response from {server.url}")
+                if follower and role:
+                    # A leader that is cut off from its cluster still passes health checks.
+                    await self._check_leader(role, follower, token)
+                if quiet == WATCH_INTERVAL:
+                    quiet = quiet if monotonic() < watched_until else _HEALTH_CHECK_AFTER
+                    continue
                 if self._has_another(server) and not await self._is_alive(server, token, quiet):
                     raise TimeoutError(f"{server.url} stopped responding")
                 quiet = _HEALTH_CHECK_INTERVAL

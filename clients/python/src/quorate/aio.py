@@ -282,6 +282,8 @@ class AsyncClient:
             waits = _WAIT_MAX if until is None else min(_WAIT_MAX, max(until - monotonic(), 0))
             raw = await self._request("GET", f"/work/get/{quote(id, safe='')}?wait_ms={round(waits * 1000)}", waits=waits)
             if raw["state"] in ENDED:
+                if raw.get("tombstone") and raw["state"] == "completed":
+                    log.warning("job %s completed, but its result is no longer stored; see `queue retention`", id)
                 return Job.of(raw)
             if (source := raw.get("dead_letter_of")) and not has_warned:
                 has_warned = True

@@ -27,8 +27,9 @@ export const platform: Platform = {
     // A token with a pin is never sent in clear. `fetch` can't check the pin: it trusts the CAs of the browser.
     const target = pinIn(accessToken) === undefined ? url : url.replace(/^http:/, "https:");
     const response = await fetch(target, { method, headers, signal: nativeSignal(signal), ...(method === "GET" ? {} : { body }) });
-    // A mock of `fetch` may return no headers.
-    const [node, leader] = ["x-queue-node", "x-queue-leader"].map((name) => (response as Partial<Response>).headers?.get(name) ?? undefined);
+    // A mock of `fetch` may return no headers, or a plain object.
+    const received = (response as { headers?: Partial<Headers> }).headers;
+    const [node, leader] = ["x-queue-node", "x-queue-leader"].map((name) => received?.get?.(name) ?? undefined);
     return { status: response.status, body: await response.text(), node, leader };
   },
 
