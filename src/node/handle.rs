@@ -358,6 +358,11 @@ impl Handle {
         view.leader.as_ref().map(|leader| leader.label.clone())
     }
 
+    /// The generated id of this node's cluster; 0 while it is in none.
+    pub fn cluster_id(&self) -> u64 {
+        self.node().shared.replica.status().borrow().cluster_id
+    }
+
     /// The term of [`Handle::leader`]. Unlike the term in [`Handle::status`], it may not be on this node's disk yet.
     pub fn leader_term(&self) -> u64 {
         self.node().routing.view().borrow().term

@@ -27,10 +27,12 @@ class Member(ScriptedHandler):
         self.server.paths.append(self.path)
         if self.command == "POST" and self.server.fault:
             return self.server.fault(self)
+        time.sleep(self.server.distance)
         return self.reply(200, {"by": self.server.name})
 
     def reply(self, status, body):
-        self.say(status, body, f"X-Queue-Node: {self.server.name}\r\nX-Queue-Leader: {self.server.leader}\r\n")
+        it = self.server
+        self.say(status, body, f"X-Queue-Node: {it.name}\r\nX-Queue-Leader: {it.leader}\r\nX-Queue-Cluster: {it.cluster}\r\n")
 
 
 @pytest.fixture(params=["sync", "asyncio"])
@@ -39,6 +41,7 @@ def cluster(request):
     with ScriptedServer(Member) as follower, ScriptedServer(Member) as leader, asyncio.Runner() as runner:
         for name, server in {"n1": follower, "n2": leader}.items():
             server.name, server.leader, server.fault, server.paths = name, "n2", None, []
+            server.cluster, server.distance = "a", 0
         make, run = (quorate.Client, lambda it: it) if request.param == "sync" else (quorate.AsyncClient, runner.run)
         client = make([follower.address, leader.address], access_token=AUTHORITY.token)
 
@@ -65,15 +68,29 @@ def test_a_failing_leader_costs_one_attempt(cluster, fault):
     assert leader.paths.count("/work/add") == 1
 
 
-@pytest.mark.parametrize("watch_timeout", [10, 0])
-def test_a_write_leaves_a_replaced_leader(cluster, request, monkeypatch, watch_timeout):
+@pytest.mark.parametrize("health_check_after", [10, 0.01])
+def test_a_write_leaves_a_replaced_leader(cluster, request, monkeypatch, health_check_after):
     post, follower, leader = cluster
-    monkeypatch.setattr("quorate._servers.ASK_TIMEOUT", 10)
-    monkeypatch.setattr("quorate._servers.WATCH_TIMEOUT", watch_timeout)
+    follower.distance = 2 * _leader.ASK_TIMEOUT
+    monkeypatch.setattr("quorate._servers._HEALTH_CHECK_TIMEOUT", 10)
+    monkeypatch.setattr("quorate._servers._HEALTH_CHECK_AFTER", health_check_after)
     ended = threading.Event()
     request.addfinalizer(ended.set)
     leader.fault, follower.leader = lambda _: ended.wait(60), "n1"
     assert post() == "n1"
+
+
+def test_a_call_with_little_time_stays_at_the_follower(cluster, monkeypatch):
+    post, *_ = cluster
+    monkeypatch.setattr("quorate._servers.TIME_LEFT_MIN", 3600)
+    assert post() == "n1"
+
+
+def test_a_leader_of_another_cluster_gets_no_writes(cluster):
+    post, _, namesake = cluster
+    namesake.cluster = "b"
+    post()
+    assert {post() for _ in range(40)} == {"n1"}
 
 
 def test_writes_leave_an_address_that_no_longer_leads(cluster):

@@ -10,10 +10,12 @@ use tokio::time::Instant;
 
 /// How long a server may take to say who leads, including a new connection. A more distant leader isn't called directly.
 pub(super) const ASK_TIMEOUT: Duration = Duration::from_millis(100);
+/// A call with less time left stays at the follower, because it couldn't return there from a silent leader.
+pub(super) const TIME_LEFT_MIN: Duration = Duration::from_secs(2);
 /// How often the follower is asked who leads, while the leader is silent.
 pub(super) const WATCH_INTERVAL: Duration = Duration::from_millis(50);
-/// The pause after a follower hasn't responded. Each such request costs it a new connection.
-const WATCH_PAUSE: Duration = Duration::from_secs(1);
+/// How long the follower may take to respond, and so the pause if it doesn't. Each such request costs it a new connection.
+pub(super) const WATCH_PAUSE: Duration = Duration::from_secs(1);
 /// How many writes go through a follower before a search. A short program would gain nothing from one.
 const SEARCH_AFTER_WRITES: u32 = 16;
 /// The first pause between two searches for the same leader. It doubles up to `SEARCH_PAUSE_MAX`.
@@ -26,7 +28,7 @@ pub(super) fn is_job_write(path: &str) -> bool {
     matches!(path, "/work/add" | "/work/claim" | "/work/complete" | "/work/fail")
 }
 
-/// A server's role, with the leader's name.
+/// A server's role, with the leader's name. That includes the cluster's id, because clusters often use the same names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Role {
     Leads(String),
@@ -39,10 +41,11 @@ impl Role {
         let (status, headers) = (response.status(), response.headers());
         let is_denied = matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
         let (node, leader) = (headers.get("x-queue-node")?, headers.get("x-queue-leader")?);
+        let cluster = headers.get("x-queue-cluster").filter(|id| !id.is_empty())?;
         if is_denied || status.is_server_error() || leader.is_empty() {
             return None;
         }
-        let name = leader.to_str().ok()?.to_owned();
+        let name = [cluster.to_str().ok()?, "/", leader.to_str().ok()?].concat();
         Some(if node == leader { Self::Leads(name) } else { Self::Follows(name) })
     }
 

@@ -42,7 +42,7 @@ pub(super) struct Server {
     pub(super) address: Uri,
     asked: Arc<Mutex<Vec<(String, Value)>>>,
     is_misused: Arc<AtomicBool>,
-    names: Arc<Mutex<Option<(&'static str, &'static str)>>>,
+    names: Arc<Mutex<Option<[&'static str; 3]>>>,
     write_reply: Arc<Mutex<Option<Reply>>>,
 }
 
@@ -108,9 +108,9 @@ impl Server {
         }
     }
 
-    /// Names this server and its leader in all further responses.
-    pub(super) fn set_names(&self, node: &'static str, leader: &'static str) {
-        *self.names.lock().unwrap() = Some((node, leader));
+    /// Names this server's cluster, itself and its leader in all further responses.
+    pub(super) fn set_names(&self, names: [&'static str; 3]) {
+        *self.names.lock().unwrap() = Some(names);
     }
 
     /// Replaces the script for all further `POST` requests.
@@ -137,7 +137,7 @@ async fn reply(
     request: Request<Incoming>,
     seen: Arc<Mutex<Vec<(String, Value)>>>,
     script: Vec<Reply>,
-    names: Option<(&'static str, &'static str)>,
+    names: Option<[&'static str; 3]>,
 ) -> Result<Response<Full<Bytes>>, std::io::Error> {
     let path = request.uri().to_string();
     let body = request.into_body().collect().await.unwrap().to_bytes();
@@ -157,8 +157,8 @@ async fn reply(
     };
     let body = Full::new(Bytes::from(body));
     let mut response = Response::builder().status(status);
-    if let Some((node, leader)) = names {
-        response = response.header("x-queue-node", node).header("x-queue-leader", leader);
+    for (header, name) in ["cluster", "node", "leader"].iter().zip(names.into_iter().flatten()) {
+        response = response.header(format!("x-queue-{header}"), name);
     }
     Ok(response.body(body).unwrap())
 }

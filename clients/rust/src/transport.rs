@@ -26,7 +26,9 @@ use super::{
     ClientError, Download, Options,
     connector::network_delay,
     hedge::{AttemptFuture, HedgedRequest},
-    leader::{ASK_TIMEOUT, DirectRoute, Role, WATCH_INTERVAL, is_job_write},
+    leader::{
+        ASK_TIMEOUT, DirectRoute, Role, TIME_LEFT_MIN, WATCH_INTERVAL, WATCH_PAUSE, is_job_write,
+    },
     link::{CurrentConnections, TokenConnections},
     names,
     request_body::{RequestBody, UploadProgress},
@@ -235,8 +237,14 @@ impl Transport {
 
     /// Moves the leader to the front of `order`, if the call writes jobs and would begin at a follower. Searches for an
     /// unknown leader in the background.
-    fn direct_route(&self, call: &Call<'_>, order: &mut [usize]) -> Option<DirectRoute> {
-        if order.len() < 2 || call.method != Method::POST || !call.wait.is_zero() {
+    fn direct_route(
+        &self,
+        call: &Call<'_>,
+        deadline: Instant,
+        order: &mut [usize],
+    ) -> Option<DirectRoute> {
+        let is_urgent = deadline < Instant::now() + TIME_LEFT_MIN;
+        if order.len() < 2 || call.method != Method::POST || !call.wait.is_zero() || is_urgent {
             return None;
         }
         let follower_index = order[0];
@@ -256,16 +264,16 @@ impl Transport {
         if must_search {
             for &index in &order[1..] {
                 let transport = self.clone();
-                tokio::spawn(async move { transport.ask_role(index).await });
+                tokio::spawn(async move { transport.ask_role(index, ASK_TIMEOUT).await });
             }
         }
         None
     }
 
     /// Refreshes a server's role, unless the server has failed recently. Returns whether it responded.
-    async fn ask_role(&self, server_index: usize) -> bool {
+    async fn ask_role(&self, server_index: usize, time_limit: Duration) -> bool {
         !self.servers.is_avoided(server_index)
-            && timeout(ASK_TIMEOUT, self.probe(server_index)).await.unwrap_or(false)
+            && timeout(time_limit, self.probe(server_index)).await.unwrap_or(false)
     }
 
     /// Waits until the route's follower names another leader. A leader that is only slow keeps its request.
@@ -275,7 +283,7 @@ impl Transport {
             sleep(WATCH_INTERVAL).await;
             let must_ask = self.servers.search().take_watch();
             let asked_at = Instant::now();
-            if must_ask && Box::pin(self.ask_role(route.follower_index)).await {
+            if must_ask && Box::pin(self.ask_role(route.follower_index, WATCH_PAUSE)).await {
                 self.servers.search().note_watch_response(asked_at);
             }
             let role = self.servers.role(route.follower_index);
@@ -297,7 +305,7 @@ impl Transport {
         history.retry_after = Duration::ZERO;
         let hedge_signal = Notify::new();
         let mut order = self.servers.by_preference();
-        let route = self.direct_route(call, &mut order);
+        let route = self.direct_route(call, deadline, &mut order);
         let route_to = |index: usize| route.as_ref().filter(|route| route.leader_index == index);
         let mut race = HedgedRequest::new(order, &hedge_signal);
         let mut denial = None;

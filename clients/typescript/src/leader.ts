@@ -10,6 +10,8 @@ import { now } from "./stopwatch.js";
 export const JOB_WRITE = /^\/work\/(add|claim|complete|fail)(_batch)?$/;
 /** How long a server may take to say who leads, including a new connection, ms. A more distant leader isn't called directly. */
 export const ASK_TIMEOUT = 100;
+/** A call with less time left stays at the follower, because it couldn't return there from a silent leader, ms. */
+export const TIME_LEFT_MIN = 2000;
 /** How often the follower is asked who leads while the leader is silent, ms. */
 export const WATCH_INTERVAL = 50;
 /** The pause after a follower hasn't responded, ms. Each such request costs it a new connection. */
@@ -20,16 +22,18 @@ const SEARCH_AFTER_WRITES = 16;
 const SEARCH_PAUSE_MIN = 5000;
 const SEARCH_PAUSE_MAX = 600_000;
 
-/** The leader that a server names, and whether that is the server itself. */
+/** A server's cluster, the leader that it names, and whether that is the server itself. */
 export interface Role {
+  cluster: string;
   leader: string;
   leads: boolean;
 }
 
 /** The role in a response; `undefined` if its server knows no leader, is unavailable or refuses this client. */
-export function roleOf({ status, node, leader }: HttpResponse): Role | undefined {
+export function roleOf({ status, node, leader, cluster }: HttpResponse): Role | undefined {
   // A token's rate limits apply to each server, so a limited client returns to its follower.
-  return !leader || status >= 500 || status === 401 || status === 403 || status === 429 ? undefined : { leader, leads: node === leader };
+  const isRefused = status >= 500 || status === 401 || status === 403 || status === 429;
+  return !cluster || !leader || isRefused ? undefined : { cluster, leader, leads: node === leader };
 }
 
 /** Limits how often the calls of a client ask who leads. */

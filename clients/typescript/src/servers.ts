@@ -6,7 +6,7 @@ import { platform } from "#platform";
 
 import { Cancellation } from "./cancellation.js";
 import { ApiError, isShortage, OutcomeUnknown, QuorateError, Unreachable } from "./errors.js";
-import { ASK_TIMEOUT, JOB_WRITE, LeaderSearch, roleOf, WATCH_INTERVAL, type Role } from "./leader.js";
+import { ASK_TIMEOUT, JOB_WRITE, LeaderSearch, roleOf, TIME_LEFT_MIN, WATCH_INTERVAL, type Role } from "./leader.js";
 import { checkedNumber } from "./options.js";
 import { isToken, pinIn, WrongServerError, NotSentError, type AccessSettings, type HttpResponse, type Resolver } from "./platform/platform.js";
 import { noteRounded } from "./rounded-integers.js";
@@ -130,7 +130,8 @@ export class ServerPool {
     for (;;) {
       signal?.throwIfAborted();
       const current = this.#next();
-      const server = (waitsMs === 0 ? this.#leaderOf(current, path) : undefined) ?? current;
+      const mayBypass = waitsMs === 0 && deadline - stopwatch.elapsedMs >= TIME_LEFT_MIN;
+      const server = (mayBypass ? this.#leaderOf(current, path) : undefined) ?? current;
       const follower = server === current ? undefined : current;
       let isUnavailable = false;
       causes.delete(server);
@@ -221,17 +222,18 @@ export class ServerPool {
   /** The server that a follower would forward this write to. Searches for an unknown leader in the background. */
   #leaderOf(follower: Server, path: string): Server | undefined {
     if (follower.role?.leads !== false || !JOB_WRITE.test(path)) return undefined;
-    const { leader } = follower.role;
-    const known = this.#servers.find((server) => server.role?.leads && server.role.leader === leader && !this.#isAvoided(server));
+    const { cluster, leader } = follower.role;
+    const leads = ({ role }: Server): boolean => role?.leads === true && role.leader === leader && role.cluster === cluster;
+    const known = this.#servers.find((server) => leads(server) && !this.#isAvoided(server));
     if (known === undefined && this.#search.countWrite(leader)) {
-      for (const server of this.#servers) if (server !== follower && !this.#isAvoided(server)) void this.#askRole(server);
+      for (const server of this.#servers) if (server !== follower && !this.#isAvoided(server)) void this.#askRole(server, ASK_TIMEOUT);
     }
     return known;
   }
 
   /** Refreshes a server's role, and returns whether it responded. `/ready` fails at a leader that is shutting down. */
-  async #askRole(server: Server): Promise<boolean> {
-    const ask = (): Promise<HttpResponse> => platform.sendRequest(`${server.url}/ready`, "GET", "", this.access, AbortSignal.timeout(ASK_TIMEOUT));
+  async #askRole(server: Server, timeout: number): Promise<boolean> {
+    const ask = (): Promise<HttpResponse> => platform.sendRequest(`${server.url}/ready`, "GET", "", this.access, AbortSignal.timeout(timeout));
     try {
       server.role = roleOf(await (this.tracer?.untraced(ask) ?? ask()));
       return true;
@@ -244,7 +246,7 @@ export class ServerPool {
   #watchLeader(follower: Server, onReplaced: (error: Error) => void): ReturnType<typeof setInterval> {
     const leader = follower.role?.leader;
     return setInterval(() => {
-      void this.#search.watch(() => this.#askRole(follower)).then(() => {
+      void this.#search.watch(() => this.#askRole(follower, this.#healthTimeout)).then(() => {
         if (follower.role && follower.role.leader !== leader) onReplaced(new Error("the leader has changed"));
       });
     }, WATCH_INTERVAL);

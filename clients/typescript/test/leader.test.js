@@ -11,14 +11,15 @@ import { listen } from "./server.js";
 
 /** A server that responds with its name. A fault affects only writes, so health checks don't notice it. */
 async function member(t, name) {
-  const it = { name, leader: "n2", writes: 0, probes: 0, fault: undefined };
+  const it = { name, leader: "n2", cluster: "a", distanceMs: 0, writes: 0, probes: 0, fault: undefined };
   const server = createServer((request, response) => {
-    const say = (status, body) => response.writeHead(status, { "X-Queue-Node": it.name, "X-Queue-Leader": it.leader }).end(JSON.stringify(body));
+    const headers = () => ({ "X-Queue-Node": it.name, "X-Queue-Leader": it.leader, "X-Queue-Cluster": it.cluster });
+    const say = (status, body) => response.writeHead(status, headers()).end(JSON.stringify(body));
     if (request.method === "POST") it.writes += 1;
     else it.probes += 1;
     if (request.method === "GET" && it.ignoresProbes) return;
     if (request.method === "POST" && it.fault) it.fault(say, response);
-    else say(200, { by: it.name });
+    else setTimeout(say, it.distanceMs, 200, { by: it.name });
   });
   t.after(() => server.close().closeAllConnections());
   return Object.assign(it, { address: `127.0.0.1:${await listen(server)}` });
@@ -56,8 +57,23 @@ test("a failing leader costs one attempt", async (t) => {
   }
 });
 
-test("a write leaves a replaced leader", async (t) => {
+test("a call with little time stays at the follower", async (t) => {
+  const [follower, leader] = [await member(t, "n1"), await member(t, "n2")];
+  const client = new Client({ addresses: [follower.address, leader.address], accessToken: "plain", timeoutMs: 1999 });
+  for (let count = 0; count < 40; count += 1) await client.call("POST", "/work/add", {});
+  assert.equal(leader.writes, 0);
+});
+
+test("a leader of another cluster gets no writes", async (t) => {
+  const { post, leader: namesake } = await atLeader(t);
+  namesake.cluster = "b";
+  await post();
+  for (let count = 0; count < 40; count += 1) assert.equal(await post(), "n1");
+});
+
+test("a write leaves a replaced leader, even if the follower is distant", async (t) => {
   const { post, follower, leader } = await atLeader(t);
+  follower.distanceMs = 150;
   leader.fault = () => { follower.leader = "n1"; };
   assert.equal(await post(), "n1");
 });

@@ -18,9 +18,10 @@ use crate::{
 /// The name of the document's only security scheme.
 const ACCESS_TOKEN: &str = "AccessToken";
 /// The headers that every response has.
-const RESPONSE_HEADERS: [(&str, &str); 5] = [
+const RESPONSE_HEADERS: [(&str, &str); 6] = [
     ("X-Queue-Node", "The node that responded."),
     ("X-Queue-Leader", "The leader's name; empty if the node knows no leader."),
+    ("X-Queue-Cluster", "The generated id of the node's cluster; empty until it has joined one."),
     ("X-Queue-Rev", "The revision of the response."),
     ("X-Queue-Consistency", "`linearizable` or `stale`; only in successful JSON responses."),
     ("X-Request-Id", "The id that the request had, or a new id."),

@@ -3,7 +3,7 @@
 use std::{
     net::{Ipv4Addr, SocketAddr},
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -38,6 +38,7 @@ use crate::{
 };
 
 const X_QUEUE_NODE: HeaderName = HeaderName::from_static("x-queue-node");
+const X_QUEUE_CLUSTER: HeaderName = HeaderName::from_static("x-queue-cluster");
 const X_QUEUE_LEADER: HeaderName = HeaderName::from_static("x-queue-leader");
 const X_AMZN_REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
@@ -54,6 +55,8 @@ pub(super) struct Dispatcher {
     pub(super) server: Arc<ServerState>,
     /// This node's name.
     node: HeaderValue,
+    /// The id of its cluster, once it has one.
+    cluster: OnceLock<HeaderValue>,
     router: Router,
     sqs_router: SqsRouter,
     is_closing: AtomicBool,
@@ -65,6 +68,7 @@ impl Dispatcher {
         Self {
             server: server.into_shared(),
             node,
+            cluster: OnceLock::new(),
             router: Router::new(),
             sqs_router: SqsRouter::new(),
             is_closing: AtomicBool::new(false),
@@ -249,6 +253,14 @@ impl Dispatcher {
             headers.insert(X_QUEUE_REV, rev.into());
         }
         headers.insert(X_QUEUE_NODE, self.node.clone());
+        headers.insert(X_QUEUE_CLUSTER, self.cluster());
+    }
+
+    fn cluster(&self) -> HeaderValue {
+        self.cluster.get().cloned().unwrap_or_else(|| match self.server.handle.cluster_id() {
+            0 => HeaderValue::from_static(""),
+            id => self.cluster.get_or_init(|| text(&format!("{id:016x}"))).clone(),
+        })
     }
 }
 

@@ -18,8 +18,10 @@ JOB_WRITES = frozenset(f"/work/{verb}{end}" for verb in ("add", "claim", "comple
 BLOCKING_BYTES_MAX = 64 << 10
 #: How long a server may take to say who leads, s. A more distant leader isn't called directly.
 ASK_TIMEOUT = 0.1
-#: How often the follower is asked who leads while the leader is silent, and for how long, s. Health checks then ask too.
-WATCH_INTERVAL, WATCH_TIMEOUT = 0.05, 0.5
+#: A call with less time left stays at the follower, because it couldn't return there from a silent leader, s.
+TIME_LEFT_MIN = 2.0
+#: How often the follower is asked who leads while the leader is silent, until the first health check, s.
+WATCH_INTERVAL = 0.05
 #: The pause after a follower hasn't responded, s. Each such request costs it a new connection, and delays a write.
 _WATCH_PAUSE = 1.0
 #: How many writes go through a follower before a search. A short program would gain nothing from one.
@@ -29,19 +31,20 @@ _SEARCH_PAUSE_MIN, _SEARCH_PAUSE_MAX = 5.0, 600.0
 
 
 class Role(NamedTuple):
-    """The leader that a server names, and whether that is the server itself."""
+    """A server's cluster, the leader that it names, and whether that is the server itself."""
 
+    cluster: str
     leader: str
     leads: bool
 
     @classmethod
     def of(cls, response: Response) -> Role | None:
         """Return the role in a response; `None` if its server knows no leader, is unavailable or refuses this client."""
-        leader = response.headers.get("x-queue-leader")
+        cluster, leader = response.headers.get("x-queue-cluster"), response.headers.get("x-queue-leader")
         # A token's rate limits apply to each server, so a limited client returns to its follower.
-        if not leader or response.status >= 500 or response.status in REFUSALS or response.status == 429:
+        if not cluster or not leader or response.status >= 500 or response.status in REFUSALS or response.status == 429:
             return None
-        return cls(leader, response.headers.get("x-queue-node") == leader)
+        return cls(cluster, leader, response.headers.get("x-queue-node") == leader)
 
 
 class LeaderSearch:

@@ -22,7 +22,7 @@ from ._background import POLL_INTERVAL
 from ._clock import monotonic
 from ._http import HandshakeError, Request, Response, WrongServerError
 from ._io import Connection, IOBackend, TlsOptions
-from ._leader import ASK_TIMEOUT, BLOCKING_BYTES_MAX, JOB_WRITES, WATCH_INTERVAL, WATCH_TIMEOUT, LeaderSearch, Role
+from ._leader import ASK_TIMEOUT, BLOCKING_BYTES_MAX, JOB_WRITES, TIME_LEFT_MIN, WATCH_INTERVAL, LeaderSearch, Role
 from ._logs import log
 from ._pins import TrustStore
 from ._resolver import WAIT_MAX, Resolver, host_named
@@ -408,15 +408,15 @@ class ServerPool:
 
     async def _leader_of(self, follower: _Server, token: Secret, deadline: float) -> _Server | None:
         """Return the server that a follower forwards to, if it is known or a search finds it."""
-        if (role := follower.role) is None or role.leads:
+        if (role := follower.role) is None or role.leads or deadline - monotonic() < TIME_LEFT_MIN:
             return None
-        wanted, now = Role(role.leader, leads=True), monotonic()
+        wanted, now = role._replace(leads=True), monotonic()
         others = [it for it in self._servers if it is not follower and now - it.failed_at >= _FAILURE_COOLDOWN]
         if known := next((it for it in others if it.role == wanted), None):
             return known
         for server in others if self._search.count_write(role.leader) else ():
             # The search must leave the call enough time.
-            if deadline - monotonic() > _CONNECT_TIMEOUT:
+            if deadline - monotonic() > TIME_LEFT_MIN:
                 await self._probe(server, token, is_for_role=True)
             if server.role == wanted:
                 return server
@@ -425,8 +425,11 @@ class ServerPool:
     async def _check_leader(self, role: Role, follower: _Server, token: Secret) -> None:
         """Raise `ConnectionError` if the follower names another leader than `role`."""
         asked_at = monotonic()
-        if self._search.take_watch() and await self._probe(follower, token, is_for_role=True):
-            self._search.note_watch_response(asked_at)
+        if self._search.take_watch():
+            if await self._probe(follower, token):
+                self._search.note_watch_response(asked_at)
+            else:
+                follower.note_failure()
         if (current := follower.role) and current.leader != role.leader:
             raise ConnectionError(f"{role.leader} is no longer the leader")
 
@@ -441,21 +444,21 @@ class ServerPool:
     ) -> Response:
         """Wait for a response for as long as the server lives. `follower` is the server that the request bypasses."""
         role = (server.role or follower.role) if follower else None
-        quiet, watched_until = (WATCH_INTERVAL, monotonic() + WATCH_TIMEOUT) if follower else (_HEALTH_CHECK_AFTER, 0.0)
+        quiet, watched_until = _HEALTH_CHECK_AFTER, monotonic() + _HEALTH_CHECK_AFTER
+        pause = WATCH_INTERVAL if follower else quiet
         try:
             connection.send_request(request)
-            while (response := await connection.read_response(min(quiet, max(deadline - monotonic(), 0)))) is None:
+            while (response := await connection.read_response(min(pause, max(deadline - monotonic(), 0)))) is None:
                 if monotonic() >= deadline:
                     raise TimeoutError(f"no response from {server.url}")
                 if follower and role:
                     # A leader that is cut off from its cluster still passes health checks.
                     await self._check_leader(role, follower, token)
-                if quiet == WATCH_INTERVAL:
-                    quiet = quiet if monotonic() < watched_until else _HEALTH_CHECK_AFTER
-                    continue
+                    if monotonic() < watched_until:
+                        continue
                 if self._has_another(server) and not await self._is_alive(server, token, quiet):
                     raise TimeoutError(f"{server.url} stopped responding")
-                quiet = _HEALTH_CHECK_INTERVAL
+                pause = quiet = _HEALTH_CHECK_INTERVAL
         except BaseException:
             connection.close()
             raise

@@ -18,8 +18,8 @@ async fn add(client: &Client) -> Value {
 async fn at_leader() -> (Client, Server, Server) {
     let follower = Server::start(vec![Reply::Json(json!("n1"))]).await;
     let leader = Server::start(vec![Reply::Json(json!("n2"))]).await;
-    follower.set_names("n1", "n2");
-    leader.set_names("n2", "n2");
+    follower.set_names(["a", "n1", "n2"]);
+    leader.set_names(["a", "n2", "n2"]);
     let client = client_of(&[&follower.address, &leader.address], 60_000);
     let moved = async { while add(&client).await != "n2" {} };
     timeout(Duration::from_mins(1), moved).await.expect("the writes reach the leader");
@@ -55,10 +55,20 @@ async fn a_failing_leader_costs_one_attempt() {
 }
 
 #[tokio::test]
+async fn a_leader_of_another_cluster_gets_no_writes() {
+    let (client, _, namesake) = at_leader().await;
+    namesake.set_names(["b", "n2", "n2"]);
+    add(&client).await;
+    for _ in 0..40 {
+        assert_eq!(add(&client).await, "n1");
+    }
+}
+
+#[tokio::test]
 async fn a_write_leaves_a_replaced_leader() {
     let (client, follower, leader) = at_leader().await;
     leader.set_write_reply(Reply::Hang);
-    follower.set_names("n1", "n1");
+    follower.set_names(["a", "n1", "n1"]);
     // A slow machine may have paused the watch while the writes moved.
     tokio::time::sleep(WATCH_PAUSE).await;
     let before = follower.asked().len();

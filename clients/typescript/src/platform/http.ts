@@ -89,8 +89,8 @@ const send: Platform["sendRequest"] = async (address, method, body, { accessToke
       incoming.on("data", (part: Buffer) => parts.push(part));
       incoming.on("error", reject);
       incoming.on("end", () => {
-        const { "x-queue-node": node, "x-queue-leader": leader } = incoming.headers as Record<string, string | undefined>;
-        resolve({ status: incoming.statusCode ?? 0, body: Buffer.concat(parts).toString("utf8"), node, leader });
+        const { "x-queue-node": node, "x-queue-leader": leader, "x-queue-cluster": cluster } = incoming.headers as Record<string, string | undefined>;
+        resolve({ status: incoming.statusCode ?? 0, body: Buffer.concat(parts).toString("utf8"), node, leader, cluster });
       });
     });
     request.on("socket", (socket) => {

@@ -16,9 +16,10 @@ export const CURRENT_TOKEN = "quorate.currentToken";
 export interface HttpResponse {
   status: number;
   body: string;
-  /** The headers `X-Queue-Node` and `X-Queue-Leader`. */
+  /** The headers `X-Queue-Node`, `X-Queue-Leader` and `X-Queue-Cluster`. */
   node: string | undefined;
   leader: string | undefined;
+  cluster: string | undefined;
 }
 
 /** A client's access token. */

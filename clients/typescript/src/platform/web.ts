@@ -29,8 +29,8 @@ export const platform: Platform = {
     const response = await fetch(target, { method, headers, signal: nativeSignal(signal), ...(method === "GET" ? {} : { body }) });
     // A mock of `fetch` may return no headers, or a plain object.
     const received = (response as { headers?: Partial<Headers> }).headers;
-    const [node, leader] = ["x-queue-node", "x-queue-leader"].map((name) => received?.get?.(name) ?? undefined);
-    return { status: response.status, body: await response.text(), node, leader };
+    const [node, leader, cluster] = ["x-queue-node", "x-queue-leader", "x-queue-cluster"].map((name) => received?.get?.(name) ?? undefined);
+    return { status: response.status, body: await response.text(), node, leader, cluster };
   },
 
   resolverFor: () => ({ refresh: () => undefined, isResolving: () => false, changedAt: () => -Infinity }),
