@@ -193,6 +193,11 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
+    /// Returns a future that is ready once entries have become durable in this replica's own log, at any time after this call.
+    pub fn next_sync(&self) -> impl Future<Output = ()> + Send {
+        self.inner.log_store.synced.notified()
+    }
+
     /// Returns a read index (`ReadIndex`, Raft §6.4). A machine that has applied this index shows every write that was
     /// acknowledged before this call. Only a leader that a quorum confirms can respond. This doesn't wait until the
     /// replica has applied the index; use [`Replica::wait_applied`] for that.
@@ -233,6 +238,11 @@ impl<S: StateMachine> Replica<S> {
     /// applied meanwhile.
     pub fn look<T>(&self, view: impl FnOnce(&S) -> T) -> T {
         self.look_at_index(view).1
+    }
+
+    /// Like [`Replica::look`], but returns `None` instead of waiting while an entry is applied.
+    pub fn try_look<T>(&self, view: impl FnOnce(&S) -> T) -> Option<T> {
+        self.inner.machine.try_look(view)
     }
 
     /// Calls `view` with this replica's machine like [`Replica::look`], and also returns the index of the last

@@ -204,7 +204,12 @@ fn start(node: &Node, folder: Arc<PayloadFolder>) {
     let is_closed = move || caught_up.has_caught_up() && observers.is_closed();
     life.spawn_until_stopped(Arc::clone(&node.open_callers).watch(is_closed));
     life.spawn_until_stopped(Arc::clone(&node.upgrade).report());
-    requests.start(shared, &node.payloads, &node.raft_threads);
+    requests.start(
+        shared,
+        &node.payloads,
+        Arc::clone(&node.waiting_claims) as _,
+        &node.raft_threads,
+    );
     node.claims.start();
     life.spawn_until_stopped(Arc::clone(&node.suspect_workers).run(Arc::clone(requests)));
     let present = Arc::new(ScheduleClock::new(Arc::clone(&shared.clock), Arc::clone(health)));

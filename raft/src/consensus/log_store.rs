@@ -16,7 +16,10 @@ use openraft::{
     storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage},
 };
 use serde::de::DeserializeOwned;
-use tokio::{sync::oneshot, time::sleep};
+use tokio::{
+    sync::{Notify, oneshot},
+    time::sleep,
+};
 
 use crate::{
     codec,
@@ -49,6 +52,8 @@ pub(crate) struct LogStore {
     marks: Arc<Mutex<LogMetadata>>,
     history: Arc<History>,
     blocking: BlockingExecutor,
+    /// Signals that appended entries have become durable.
+    pub(crate) synced: Arc<Notify>,
 }
 
 /// Metadata of the log that is available without reading it.
@@ -97,7 +102,13 @@ impl LogStore {
             purged,
         };
         history.on_vote(marks.vote.map_or(0, |vote| vote.leader_id.term));
-        Ok(Self { log, marks: Arc::new(Mutex::new(marks)), history, blocking })
+        Ok(Self {
+            log,
+            marks: Arc::new(Mutex::new(marks)),
+            history,
+            blocking,
+            synced: Arc::default(),
+        })
     }
 
     /// Adds the entries after `applied` to the history. Only for the time before openraft starts.
@@ -312,7 +323,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         if last.is_some() {
             self.marks().last = last;
         }
-        self.log.write(records, move |result| callback.io_completed(result));
+        let synced = Arc::clone(&self.synced);
+        self.log.write(records, move |result| {
+            callback.io_completed(result);
+            synced.notify_waiters();
+        });
         Ok(())
     }
 

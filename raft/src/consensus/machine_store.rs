@@ -146,6 +146,11 @@ impl MachineStore {
         (applied.last.map_or_else(|| *self.index.borrow(), |id| id.index), view(machine))
     }
 
+    /// Calls `view` with the machine, unless that would have to wait.
+    pub(crate) fn try_look<S: Any, T>(&self, view: impl FnOnce(&S) -> T) -> Option<T> {
+        self.applied.try_read().ok()?.machine.as_any().downcast_ref().map(view)
+    }
+
     /// Drops the machine's state, and leaves a placeholder. Takes long for a large state.
     fn drop_state(&self) {
         let old = {

@@ -1,6 +1,6 @@
 //! A claim at the leader: it is proposed if there is a job for it, and otherwise joins the wait list.
 
-use std::{sync::Arc, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use raft::Replica;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -14,7 +14,7 @@ use crate::{
     node::{
         basics::{Lifecycle, Phase},
         peers::AttemptError,
-        request::RequestExecutor,
+        request::{RequestExecutor, StandbyClaim},
         routing::{Route, Routing},
         shared::Shared,
         state::Machine,
@@ -110,7 +110,12 @@ impl ClaimsAtLeader {
                     } else {
                         place.stay(is_kept_free);
                     }
-                    self.wait_in(&place, route, claimant, until).await?;
+                    if is_draining || is_kept_free {
+                        self.wait_in(&place, route, claimant, until).await?;
+                    } else if let Some(outcome) = self.stand_by(&place, route, claimant).await? {
+                        leave(place, &outcome);
+                        return Ok(outcome);
+                    }
                 }
             }
         }
@@ -147,6 +152,34 @@ impl ClaimsAtLeader {
         } else {
             JobSearchResult::Answer(outcome)
         })
+    }
+
+    /// Waits like [`Self::wait_in`], but meanwhile the claim may join the entry of an add. Returns its outcome there, unless that is empty.
+    async fn stand_by<E>(
+        &self,
+        place: &WaiterHandle,
+        route: &Route,
+        claimant: &mut PendingClaim<E>,
+    ) -> Result<Option<Outcome>, AttemptError> {
+        let (until, deadline) = (claimant.wait_until, claimant.deadline);
+        let (standby, receiver) =
+            StandbyClaim::new(claimant.work.clone(), claimant.asked.with.claim.max, deadline);
+        place.set_standby(Some((standby, claimant.caller.clone())));
+        let mut proposed = pin!(receiver.outcome());
+        let (waited, attempt) = tokio::select! {
+            biased;
+            waited = self.wait_in(place, route, claimant, until) => {
+                // If the claim is in an entry already, its jobs must still be delivered or released.
+                place.set_standby(None);
+                let unknown = Some(Err(AttemptError::Unknown));
+                (waited, timeout_at(deadline, proposed).await.unwrap_or(unknown))
+            }
+            attempt = &mut proposed => (Ok(()), attempt),
+        };
+        match attempt.transpose()?.map(|outcomes| self.grants.response_of(outcomes)) {
+            Some(outcome) if !is_nothing(&outcome) => Ok(Some(outcome)),
+            _ => waited.map(|()| None),
+        }
     }
 
     /// Waits until a waiting claim should search again, at most until `until`.
@@ -194,12 +227,7 @@ impl ClaimsAtLeader {
     }
 
     async fn propose<E>(&self, claimant: &PendingClaim<E>) -> Result<Outcome, AttemptError> {
-        // Don't propose a claim of a node that is gone: a job granted to it would stay with the dead node
-        // until its loss is certain. If the node is there after all, it learns this and sends the claim
-        // again.
-        if let Caller::Node(node) = &claimant.caller
-            && node.is_gone()
-        {
+        if claimant.caller.is_gone() {
             return Err(AttemptError::NotProposed);
         }
         let outcomes = self.requests.propose(claimant.work.clone(), claimant.deadline).await?;

@@ -20,12 +20,20 @@ use crate::{
 };
 
 /// The caller that waits for a claim.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) enum Caller {
     /// A client of this node. It stops waiting when this node is about to stop.
     Client(CallerId),
     /// Another node. It finds the next leader by itself after this node has handed over.
     Node(SendingNode),
+}
+
+impl Caller {
+    /// Whether it is a node that has been silent for too long. Its claims aren't proposed: a job would stay with the dead node until
+    /// its loss is certain. If the node is there after all, it learns this and sends its claims again.
+    pub(super) fn is_gone(&self) -> bool {
+        matches!(self, Self::Node(node) if node.is_gone())
+    }
 }
 
 /// A claim in progress. `E` is the error that its caller gets.

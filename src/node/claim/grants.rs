@@ -155,13 +155,12 @@ impl Drop for UndeliveredGrant {
     fn drop(&mut self) {
         // If the claim was sent again, its sender gets the same jobs, and may have responded to its client already.
         if self.is_superseded.load(Ordering::Acquire) {
-            return;
+            self.unwanted = ReleaseScope::Nothing;
         }
         if let Some(CommandReply::Claimed(jobs)) = self.outcome.take().and_then(|it| it.result.ok())
         {
             if self.unwanted == ReleaseScope::Nothing {
-                // The client may have sent the claim again through another node, where it waits. Its job was
-                // already granted, so no news of the job would wake it.
+                // The repeated claim may be waiting. Its job was already granted, so no news of the job would wake it.
                 for grant in granted(&jobs) {
                     self.grants.waiting.wake_all_of(&grant.queue);
                 }

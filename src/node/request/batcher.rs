@@ -50,11 +50,21 @@ pub(super) struct Submission {
     pub(crate) arrived: Instant,
     /// After this time the work must not be proposed.
     pub(crate) deadline: Instant,
-    was_taken: Arc<AtomicBool>,
+    /// Whether the work is in a batch.
+    pub(super) was_taken: Arc<AtomicBool>,
     reply: oneshot::Sender<AttemptResult>,
 }
 
 impl Submission {
+    /// Also returns the receiver of the response.
+    pub(super) fn new(
+        work: EncodedCommands,
+        deadline: Instant,
+    ) -> (Self, oneshot::Receiver<AttemptResult>) {
+        let (reply, answer) = oneshot::channel();
+        (Self { work, arrived: Instant::now(), deadline, was_taken: Arc::default(), reply }, answer)
+    }
+
     /// Sends the response to the caller, which may be gone.
     pub(crate) fn respond(self, attempt: AttemptResult) {
         let _ = self.reply.send(attempt);
@@ -109,6 +119,10 @@ impl SubmissionQueue {
             self.ordered_queues |= work.ordered_queues;
             self.lanes[work.waiting_lane() as usize].push_back(submission);
         }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.lanes.iter().all(VecDeque::is_empty)
     }
 
     /// The next batch; empty if nothing waits.
@@ -177,14 +191,24 @@ impl Pipeline {
         self.waiting.lock().expect("nothing panics while the queue is locked")
     }
 
-    async fn run<F: Future<Output = ()>>(
+    /// Returns when work waits and `synced` is ready. Without work, an fsync wakes no thread for this.
+    async fn work_after(&self, synced: impl Future<Output = ()>) {
+        while self.lock().is_empty() {
+            self.arrived.notified().await;
+        }
+        synced.await;
+    }
+
+    async fn run<F: Future<Output = ()>, S: Future<Output = ()>>(
         &self,
         in_flight_max: usize,
+        next_sync: impl Fn() -> Option<S>,
         yields: impl Fn(Instant) -> bool,
         carry: impl Fn(Vec<Submission>) -> F,
     ) {
         let mut in_flight: Vec<InFlight<F>> = Vec::with_capacity(in_flight_max);
         let mut late_at = None;
+        let mut syncing = pin!(None::<S>);
         loop {
             let (arrived, now) = (self.arrived.notified(), Instant::now());
             let yields = yields(now);
@@ -197,10 +221,24 @@ impl Pipeline {
                 next_event(&mut in_flight, extra_at.map(sleep_until)).await;
                 continue;
             }
-            let (batch, is_overloaded) = {
+            let may_wait = !is_full && !in_flight.is_empty() && extra_at.is_none_or(|at| now < at);
+            if let Some(synced) = syncing.as_mut().as_pin_mut().filter(|_| may_wait) {
+                let synced = async move {
+                    match extra_at {
+                        Some(late_at) => _ = timeout_at(late_at, synced).await,
+                        None => synced.await,
+                    }
+                };
+                if next_event(&mut in_flight, Some(self.work_after(synced))).await {
+                    syncing.set(None);
+                }
+                continue;
+            }
+            let (batch, has_taken_all, is_overloaded) = {
                 let mut waiting = self.lock();
                 (
                     waiting.take(now, yields),
+                    waiting.is_empty(),
                     waiting.backlog.as_ref().is_some_and(|it| it.is_wary(now)),
                 )
             };
@@ -214,6 +252,8 @@ impl Pipeline {
             // In an overload, work must wait here, where lease holders go first. But yielding causes a backlog by itself.
             late_at =
                 size.ok().filter(|_| yields || !is_overloaded).map(|size| now + LATE * size.into());
+            // Full batches gain nothing from waiting.
+            syncing.set(next_sync().filter(|_| has_taken_all));
             in_flight.push(InFlight { bytes, future: Box::pin(carry(batch)) });
             next_event(&mut in_flight, Some(async {})).await;
         }
@@ -259,15 +299,8 @@ impl Batcher {
         let must_follow =
             work.ordered_queues != 0 && work.ordered_queues & self.bulk.lock().ordered_queues != 0;
         let pipeline = if work.is_bulk() || must_follow { &self.bulk } else { &self.small };
-        let (reply, answer) = oneshot::channel();
-        let was_taken = Arc::new(AtomicBool::new(false));
-        let submission = Submission {
-            work,
-            arrived: Instant::now(),
-            deadline,
-            was_taken: Arc::clone(&was_taken),
-            reply,
-        };
+        let (submission, answer) = Submission::new(work, deadline);
+        let was_taken = Arc::clone(&submission.was_taken);
         pipeline.lock().push(submission);
         pipeline.arrived.notify_one();
         PendingSubmission { pipeline, deadline, was_taken, answer }
@@ -275,14 +308,20 @@ impl Batcher {
 
     /// Sends batches with `carry` until the future is dropped, usually `in_flight_max` of each queue at a time. The
     /// futures are first polled in the order of the batches, so proposals keep their order.
-    pub(crate) async fn run<F: Future<Output = ()>>(
+    ///
+    /// The next small batch keeps filling until the last one has finished, or its `next_sync` is ready. It would have to wait
+    /// for that fsync anyway, and later requests would have to wait for two.
+    pub(crate) async fn run<F: Future<Output = ()>, S: Future<Output = ()>>(
         &self,
         in_flight_max: usize,
+        next_sync: impl Fn() -> Option<S>,
         carry: impl Fn(Vec<Submission>) -> F,
     ) {
         let has_other_work =
             |now| self.small.lock().last_command_at.is_some_and(|at| now < at + YIELD_FOR);
-        tokio::join!(biased; self.small.run(in_flight_max, |_| false, &carry), self.bulk.run(in_flight_max, has_other_work, &carry));
+        let small = self.small.run(in_flight_max, next_sync, |_| false, &carry);
+        let bulk = self.bulk.run(in_flight_max, no_sync, has_other_work, &carry);
+        tokio::join!(biased; small, bulk);
     }
 
     /// Refuses all waiting and all later submissions.
@@ -295,6 +334,11 @@ impl Batcher {
             }
         }
     }
+}
+
+/// For batches that don't wait for the fsync of the last one.
+pub(super) fn no_sync() -> Option<std::future::Ready<()>> {
+    None
 }
 
 /// Work that is queued or was sent.
@@ -320,21 +364,25 @@ impl PendingSubmission<'_> {
     }
 }
 
-/// Polls the batches, oldest first, until one of them or `event` finishes.
+/// Polls the batches, oldest first, until one of them or `event` finishes. Returns whether it was `event`.
 async fn next_event<F: Future<Output = ()>>(
     in_flight: &mut Vec<InFlight<F>>,
     event: Option<impl Future<Output = ()>>,
-) {
+) -> bool {
     let mut event = pin!(event);
     std::future::poll_fn(|context| {
         let before = in_flight.len();
         in_flight.retain_mut(|batch| batch.future.as_mut().poll(context).is_pending());
         if in_flight.len() < before {
-            return Poll::Ready(());
+            return Poll::Ready(false);
         }
-        event.as_mut().as_pin_mut().map_or(Poll::Pending, |event| event.poll(context))
+        event
+            .as_mut()
+            .as_pin_mut()
+            .map_or(Poll::Pending, |event| event.poll(context))
+            .map(|()| true)
     })
-    .await;
+    .await
 }
 
 #[cfg(test)]

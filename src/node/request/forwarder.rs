@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 
-use super::batcher::{Batcher, Submission, respond_to_all};
+use super::batcher::{Batcher, Submission, no_sync, respond_to_all};
 use crate::node::{
     basics::whole_ms,
     peers::{AttemptError, CommandBatch, Request, Response},
@@ -19,7 +19,7 @@ const RESPONSE_MARGIN: Duration = Duration::from_millis(50);
 
 /// Sends batches to the leader until the future is dropped.
 pub(crate) async fn run(batcher: Arc<Batcher>, routing: Arc<Routing>) {
-    batcher.run(CALLS_IN_FLIGHT, |batch| forward(Arc::clone(&routing), batch)).await;
+    batcher.run(CALLS_IN_FLIGHT, no_sync, |batch| forward(Arc::clone(&routing), batch)).await;
 }
 
 /// Sends one batch to the leader and responds to its submissions.

@@ -99,7 +99,33 @@ impl ResourceGuard {
     }
 
     /// Lets work into this node's log, if need be with shorter texts. After [`AttemptError::NotProposed`] it may be let in a moment later.
-    pub(super) fn admit(&self, mut work: EncodedCommands) -> Result<EncodedCommands, AttemptError> {
+    pub(super) fn admit(&self, work: EncodedCommands) -> Result<EncodedCommands, AttemptError> {
+        let mut work = self.admit_for_space(work)?;
+        if let Some(count) = self.lane_counter(&work) {
+            work.steps += self.replica.look(count);
+        }
+        Ok(work)
+    }
+
+    /// Like [`Self::admit`] for a claim, but never waits while an entry is applied.
+    pub(super) fn try_admit_claim(&self, work: EncodedCommands) -> Option<EncodedCommands> {
+        let mut work = self.admit_for_space(work).ok()?;
+        if let Some(count) = self.lane_counter(&work) {
+            work.steps += self.replica.try_look(count)?;
+        }
+        Some(work)
+    }
+
+    /// A function that counts the steps that the work's claims need to visit their lanes; `None` if there are few lanes.
+    fn lane_counter(&self, work: &EncodedCommands) -> Option<impl Fn(&Machine) -> usize + use<>> {
+        let is_costly = work.has_claims && self.observers.lanes_per_claim() > LANES_UNCOUNTED;
+        let claims = is_costly.then(|| work.claims())?;
+        Some(move |machine: &Machine| {
+            claims.iter().map(|claim| machine.state().lanes_of_claim(claim) / LANES_PER_STEP).sum()
+        })
+    }
+
+    fn admit_for_space(&self, mut work: EncodedCommands) -> Result<EncodedCommands, AttemptError> {
         self.check_memory(&work)?;
         if !work.schedules.is_empty() {
             self.replica.look(|machine| work.count_schedules(machine.state()));
@@ -131,15 +157,6 @@ impl ResourceGuard {
             self.health.memory().note_added(bytes);
             self.coming_bytes.fetch_add(bytes, Ordering::Relaxed);
             work.charge = Some(Arc::new(InFlightBytesGuard(Arc::clone(&self.coming_bytes), bytes)));
-        }
-        if work.has_claims && self.observers.lanes_per_claim() > LANES_UNCOUNTED {
-            let claims = work.claims();
-            work.steps += self.replica.look(|machine| {
-                claims
-                    .iter()
-                    .map(|claim| machine.state().lanes_of_claim(claim) / LANES_PER_STEP)
-                    .sum::<usize>()
-            });
         }
         Ok(work)
     }

@@ -20,6 +20,7 @@ mod requests;
 mod responder;
 mod retry;
 mod spared_waits;
+mod standby;
 mod work;
 
 pub use admission::{LaneLoad, Limits};
@@ -27,4 +28,5 @@ pub(crate) use admission::{Permit, PriorityLane};
 pub(crate) use cluster_clock::{ClusterClock, TimeBetweenTerms};
 pub(crate) use requests::RequestExecutor;
 pub(crate) use retry::{ATTEMPT_TIMEOUT, Backoff, RetryState};
+pub(crate) use standby::{JobKind, StandbyClaim, StandbyClaims};
 pub(crate) use work::EncodedCommands;

@@ -9,6 +9,7 @@ use super::{
     ClusterClock, PriorityLane,
     batcher::{Batcher, Submission, respond_to_all},
     responder::Responder,
+    standby::StandbyMatcher,
 };
 use crate::node::{
     basics::codec,
@@ -17,10 +18,9 @@ use crate::node::{
     state::Machine,
 };
 
-/// How many entries may be in flight. Meanwhile the next entry fills. Two keep the log's fsync and the network
-/// busy at once, and still let entries grow under load. With four, an entry carried 21 requests instead of 38,
-/// and a job cost 10 to 15 % more CPU time. With one, throughput is no better, and the second of two
-/// requests waits for a whole fsync. A pause between entries makes them larger, but nothing faster.
+/// How many entries may be in flight. Meanwhile the next entry fills. With two, the leader syncs one while the other travels to
+/// distant servers and back. With four, an entry carried 21 requests instead of 38, and a job cost 10 to 15 % more CPU time.
+/// A pause between entries makes them larger, but nothing faster.
 const ENTRIES_IN_FLIGHT: usize = 2;
 /// How long an entry may still get its outcome after this node lost the leadership. The next leader usually
 /// commits the entries that were in flight.
@@ -50,13 +50,9 @@ impl Proposer {
     }
 
     /// Proposes batches until the future is dropped.
-    pub(crate) async fn run(self, batcher: Arc<Batcher>) {
-        let proposer = Arc::new(self);
-        let propose = |batch| {
-            let proposer = Arc::clone(&proposer);
-            async move { proposer.propose(batch).await }
-        };
-        batcher.run(ENTRIES_IN_FLIGHT, propose).await;
+    pub(super) async fn run(self, batcher: Arc<Batcher>, standby: StandbyMatcher) {
+        let propose = |batch| self.propose(standby.with_claims(batch));
+        batcher.run(ENTRIES_IN_FLIGHT, || Some(self.replica.next_sync()), propose).await;
     }
 
     /// Proposes one batch as one entry, and responds to its submissions.

@@ -15,6 +15,7 @@ use super::{
     reads::LinearizableReads,
     responder::Responder,
     retry::{ATTEMPT_TIMEOUT, AttemptResult, Backoff, RetryState},
+    standby::{StandbyClaims, StandbyMatcher},
     work::EncodedCommands,
 };
 use crate::{
@@ -36,7 +37,7 @@ const ADD_BOUNDS_MS: [u64; 10] = [1, 3, 10, 30, 100, 300, 1_000, 3_000, 10_000, 
 pub(crate) struct RequestExecutor {
     lifecycle: Lifecycle,
     routing: Arc<Routing>,
-    guard: ResourceGuard,
+    guard: Arc<ResourceGuard>,
     cluster_clock: Arc<ClusterClock>,
     admission: Arc<Admission>,
     /// Commands for this node's own log, while this node leads.
@@ -58,7 +59,7 @@ impl RequestExecutor {
         Self {
             lifecycle: shared.lifecycle.clone(),
             routing: Arc::clone(routing),
-            guard: ResourceGuard::new(shared, Arc::clone(health)),
+            guard: Arc::new(ResourceGuard::new(shared, Arc::clone(health))),
             cluster_clock: Arc::new(ClusterClock::new(Arc::clone(&shared.clock))),
             admission: Admission::new(limits),
             proposed: Arc::new(Batcher::shedding()),
@@ -73,6 +74,7 @@ impl RequestExecutor {
         &self,
         shared: &Shared,
         payloads: &Arc<PayloadRepair>,
+        claims: Arc<dyn StandbyClaims>,
         raft_threads: &DedicatedRuntime,
     ) {
         let (lifecycle, routing) = (&shared.lifecycle, || Arc::clone(&self.routing));
@@ -83,10 +85,12 @@ impl RequestExecutor {
             payloads: Arc::clone(payloads),
             proposed: Arc::clone(&self.proposed),
         };
+        let standby =
+            StandbyMatcher { replica: replica.clone(), guard: Arc::clone(&self.guard), claims };
         let proposer = Proposer::new(replica, routing(), cluster_clock, adds, answering);
         // The proposer runs on Raft's threads, because a message between two runtimes wakes a thread on
         // each side.
-        let proposing = proposer.run(Arc::clone(&self.proposed));
+        let proposing = proposer.run(Arc::clone(&self.proposed), standby);
         raft_threads.spawn(lifecycle.until_stopped(proposing));
         let forwarding = forwarder::run(Arc::clone(&self.forwarded), routing());
         lifecycle.spawn_until_stopped(forwarding);

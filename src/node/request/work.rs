@@ -11,6 +11,7 @@ use super::{
     admission::{Admission, Permit, PriorityLane},
     demand,
     guard::InFlightBytesGuard,
+    standby::{self, JobKind},
 };
 use crate::{
     node::{
@@ -47,6 +48,8 @@ pub(crate) struct EncodedCommands {
     pub(crate) steps: usize,
     /// Whether a command is a claim.
     pub(super) has_claims: bool,
+    /// The new jobs that waiting claims can probably get at once, by kind.
+    pub(super) due_jobs: Vec<(JobKind, u32)>,
     /// One of 64 bits for each queue to which the commands add a job with a group or a unique key.
     pub(super) ordered_queues: u64,
     /// The lane of the least urgent command.
@@ -76,6 +79,7 @@ impl EncodedCommands {
             bytes: 0,
             steps: 0,
             has_claims: false,
+            due_jobs: Vec::new(),
             ordered_queues: 0,
             lane: PriorityLane::Holder,
             refused_from: Pressure::Full,
@@ -167,6 +171,7 @@ impl EncodedCommands {
         self.bytes += encoded.len();
         self.steps += steps(command);
         self.has_claims |= matches!(command, Command::Claim(_) | Command::ClaimWith(_));
+        standby::count_due_jobs(command, &mut self.due_jobs);
         self.ordered_queues |= ordered_queues(command);
         self.lane = self.lane.max(PriorityLane::of(command));
         self.refused_from = self.refused_from.min(demand::refused_from(command));

@@ -16,7 +16,10 @@ use super::{
 };
 use crate::{
     node::basics::codec,
-    queue::{self, Command, Entry, JobId, JobOrTombstone, Outcome, Rev, State, StateImage},
+    queue::{
+        self, Change, Command, CommandReply, Entry, JobId, JobOrTombstone, Outcome, Rev, State,
+        StateImage,
+    },
 };
 
 /// The queue's state on this replica.
@@ -107,6 +110,18 @@ impl Machine {
     }
 }
 
+/// Jobs that were claimed at the end of their own entry needn't wake another claim.
+fn drop_needless_wake_ups(changes: &mut Vec<Change>, outcomes: &[Outcome], state: &State) {
+    if matches!(outcomes.last(), Some(Outcome { result: Ok(CommandReply::Claimed(_)), .. })) {
+        changes.retain(|change| match change {
+            Change::Ready { queue, .. } | Change::ReadyFor { queue, .. } => {
+                state.has_ready_jobs(queue)
+            }
+            _ => true,
+        });
+    }
+}
+
 /// The queue at one moment.
 #[derive(Debug)]
 pub(crate) struct StateMachineSnapshot {
@@ -172,7 +187,9 @@ impl StateMachine for Machine {
         failures.note(ends, &applied.outcomes, &self.state);
         self.observers.publish_access(self.state.access());
         let departed = (applied.departed, queue::Version(self.state.version()), &self.payloads);
-        self.observers.report(applied.changes, self.state.deadlines(), departed);
+        let mut changes = applied.changes;
+        drop_needless_wake_ups(&mut changes, &applied.outcomes, &self.state);
+        self.observers.report(changes, self.state.deadlines(), departed);
         applied.outcomes
     }
 

@@ -23,6 +23,21 @@ pub(crate) const TAG_BYTES_MAX: usize = 8 << 20;
 const COMPARISONS_MAX: usize = 100_000;
 
 impl State {
+    /// Whether jobs of a queue wait for nothing but a worker or a limit.
+    pub fn has_ready_jobs(&self, queue: &QueueName) -> bool {
+        self.indexes.ready.has_jobs(queue)
+    }
+
+    /// Whether a queue is neither paused nor at one of its limits.
+    pub fn is_queue_open(&self, queue: &QueueName) -> bool {
+        self.indexes.ready.is_open(queue)
+    }
+
+    /// Whether only claims that name a queue get its jobs.
+    pub fn is_queue_private(&self, queue: &QueueName) -> bool {
+        self.indexes.ready.is_private(queue)
+    }
+
     pub(crate) fn claim(
         &mut self,
         claim: &Claim,

@@ -332,7 +332,7 @@ impl Drop for ReceivedClaim {
 }
 
 /// The node that a claim came from.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct SendingNode {
     register: Arc<ClaimRegistry>,
     id: PeerId,

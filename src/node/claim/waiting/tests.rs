@@ -261,3 +261,37 @@ async fn a_job_of_a_private_queue_wakes_those_alone_who_name_it() {
     assert!(is_woken(&named).await);
     assert!(!is_woken(&any).await);
 }
+
+#[test]
+fn a_claim_that_enters_twice_leaves_no_keys_behind() {
+    let waiting = Arc::new(WaitingClaims::default());
+    in_line(&waiting, &["a"], &[]).start_waiting();
+    assert_eq!(waiting.lock().keys, 0);
+    assert!(waiting.lock().away.is_empty());
+}
+
+#[tokio::test]
+async fn no_claim_on_standby_overtakes_one_of_a_higher_rank() {
+    let waiting = Arc::new(WaitingClaims::default());
+    let take = |is_private| waiting.take(&(queue("a"), work_type("x")), is_private).is_some();
+    let low = in_line(&waiting, &[], &[]);
+    let work = crate::node::request::EncodedCommands::tick();
+    let (standby, _receiver) = StandbyClaim::new(work, 1, tokio::time::Instant::now());
+    low.set_standby(Some((standby, Caller::Client(crate::node::CallerId::ANONYMOUS))));
+    let asked = RankedClaim { rank: RANK_MAX, ..samples::claim("fast", "r").into() };
+    let mut high = waiting.join(&asked).unwrap();
+    high.start_waiting();
+    assert!(!take(false), "the other claim is searching");
+    high.step_out();
+    assert!(!take(false), "it may still get nothing");
+    drop(high);
+    let mut elsewhere = asked;
+    elsewhere.with.claim.queues = vec![queue("b")];
+    let mut high = waiting.join(&elsewhere).unwrap();
+    high.start_waiting();
+    assert!(!take(false), "both claims take jobs of the other queue");
+    drop(high);
+    assert!(!take(true), "the claim doesn't name the private queue");
+    assert!(take(false));
+    assert!(!take(false));
+}

@@ -450,3 +450,86 @@ async fn each_free_slot_of_a_limited_queue_wakes_one_claim() {
     }
     cluster.end().await;
 }
+
+async fn wait_for_standby(leader: &Handle, count: usize) {
+    let claims = &leader.node().waiting_claims;
+    eventually("the claims are on standby", async || claims.on_standby() == count).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_oldest_waiting_claim_shares_the_entry_of_an_add() {
+    let cluster = Cluster::steady(3).await;
+    let leader = cluster.node(cluster.leader().await);
+    let follower = cluster.node(cluster.followers().await[0]);
+    let version = || leader.shared().replica.look(|machine| machine.state().version());
+    eventually("the leader has written its own entries", async || version() == queue::VERSION)
+        .await;
+    let applied = || leader.shared().replica.look_at_index(|_| ()).0;
+    submit(leader, add("taken")).await;
+    claim_one(leader, claim("w", "first"), TIMEOUT).await;
+    let mut polls = Vec::new();
+    for (node, name) in [(follower, "a"), (leader, "b"), (follower, "c")] {
+        polls.push((poll_for_job(node, name), node, name));
+        wait_for_standby(leader, polls.len()).await;
+    }
+    // The first claim gets nothing from a repeated add, and keeps its position.
+    submit(leader, add("taken")).await;
+    wait_for_standby(leader, 3).await;
+    for (polling, node, name) in polls {
+        let before = applied();
+        submit(node, add(name)).await;
+        let granted = timeout(TIMEOUT, polling).await.unwrap().unwrap().unwrap();
+        assert_eq!((grant_of(&granted).unwrap().job, applied()), (id(name), before + 1));
+    }
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_caller_that_leaves_during_an_adds_entry_costs_the_job_nothing() {
+    let cluster = Cluster::steady(3).await;
+    let leader = cluster.node(cluster.leader().await);
+    let mut claiming = Box::pin(leader.claim(claim("gone", "r"), TIMEOUT, HOLD));
+    ask_and_leave(&mut claiming).await;
+    wait_for_standby(leader, 1).await;
+    let leave = async {
+        while waiting_claims(leader) > 0 {
+            tokio::task::yield_now().await;
+        }
+        drop(claiming);
+    };
+    tokio::join!(biased; submit(leader, add("a")), leave);
+    assert_eq!(claim_one(leader, claim("w", "r"), TIMEOUT).await.job, id("a"));
+    let job = job(leader, "a").await.unwrap();
+    assert_eq!((job.attempts.len(), job.attempts_used), (2, 1));
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_claim_that_is_repeated_during_an_adds_entry_gets_its_job() {
+    let mut cluster = Cluster::steady(3).await;
+    let (followers, disk) = (cluster.followers().await, raft::disk::HangingDisk::default());
+    for &number in &followers {
+        cluster.stop(number).await;
+        cluster.start_with(number, |it| it.raft.disk = Arc::new(disk.clone())).await;
+        cluster.ready().await;
+    }
+    let leader = cluster.node(cluster.leader().await);
+    let poll = || {
+        let node = cluster.node(followers[0]).clone();
+        tokio::spawn(async move { node.claim_named(claim("w", "r"), TIMEOUT * 10, HOLD).await })
+    };
+    let first = poll();
+    wait_for_standby(leader, 1).await;
+    disk.set_hanging(true);
+    let repeat = async {
+        wait_for_standby(leader, 0).await;
+        let second = poll();
+        wait_for_standby(leader, 1).await;
+        first.abort();
+        disk.set_hanging(false);
+        timeout(TIMEOUT, second).await.expect("soon").unwrap().unwrap()
+    };
+    let (_, granted) = tokio::join!(submit(leader, add("a")), repeat);
+    assert_eq!(grant_of(&granted).unwrap().job, id("a"));
+    cluster.end().await;
+}

@@ -15,15 +15,6 @@ use crate::{
     queue::{CallEffect, CommandReply, Rev},
 };
 
-fn submission(
-    work: EncodedCommands,
-    deadline: Instant,
-) -> (Submission, oneshot::Receiver<AttemptResult>) {
-    let (reply, response) = oneshot::channel();
-    let arrived = Instant::now();
-    (Submission { work, arrived, deadline, was_taken: Arc::default(), reply }, response)
-}
-
 fn work_of(lane: PriorityLane, steps: usize, bytes: usize) -> EncodedCommands {
     EncodedCommands { commands: vec![Bytes::new()], bytes, steps, lane, ..EncodedCommands::tick() }
 }
@@ -34,7 +25,7 @@ fn batches(works: &[EncodedCommands]) -> Vec<Vec<(usize, usize)>> {
     let mut waiting = SubmissionQueue::default();
     let mut responses = Vec::new();
     for work in works {
-        let (submission, response) = submission(work.clone(), now + SOON);
+        let (submission, response) = Submission::new(work.clone(), now + SOON);
         waiting.push(submission);
         responses.push(response);
     }
@@ -83,8 +74,8 @@ async fn holders_go_before_claims_and_claims_before_adds() {
 async fn what_is_past_its_deadline_or_abandoned_is_never_taken() {
     let now = Instant::now();
     let mut waiting = SubmissionQueue::default();
-    let (late, mut response) = submission(work_of(PriorityLane::Add, 1, 0), now);
-    let (abandoned, gone) = submission(work_of(PriorityLane::Add, 1, 0), now + SOON);
+    let (late, mut response) = Submission::new(work_of(PriorityLane::Add, 1, 0), now);
+    let (abandoned, gone) = Submission::new(work_of(PriorityLane::Add, 1, 0), now + SOON);
     drop(gone);
     waiting.push(late);
     waiting.push(abandoned);
@@ -99,9 +90,9 @@ async fn each_submission_gets_its_own_outcomes() {
         commands: vec![Bytes::new(), Bytes::new()],
         ..work_of(PriorityLane::Add, 2, 0)
     };
-    let (first, mut first_answer) = submission(two, now);
-    let (tick, mut tick_answer) = submission(EncodedCommands::tick(), now);
-    let (second, mut second_answer) = submission(work_of(PriorityLane::Add, 1, 0), now);
+    let (first, mut first_answer) = Submission::new(two, now);
+    let (tick, mut tick_answer) = Submission::new(EncodedCommands::tick(), now);
+    let (second, mut second_answer) = Submission::new(work_of(PriorityLane::Add, 1, 0), now);
     hand_back(vec![first, tick, second], [1, 2, 3].map(outcome).into());
     assert_eq!(first_answer.try_recv(), Ok(Ok(vec![outcome(1), outcome(2)])));
     assert_eq!(tick_answer.try_recv(), Ok(Ok(vec![])));
@@ -168,7 +159,7 @@ fn gated(in_flight_max: usize) -> GatedBatcher {
                     hand_back(batch, vec![outcome(0); count]);
                 }
             };
-            batcher.run(in_flight_max, carry).await;
+            batcher.run(in_flight_max, no_sync, carry).await;
         }
     });
     GatedBatcher { batcher, gate, carried, runner }
@@ -352,5 +343,36 @@ async fn saves_take_turns_with_adds_of_their_size() {
             batch.iter().map(|it| it.work.has_saves).collect::<Vec<_>>(),
             [true, false, true]
         );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_during_an_fsync_share_the_batch_after_it() {
+    let (batcher, synced, sizes) = (Batcher::default(), Notify::new(), Mutex::new(Vec::new()));
+    let carry = |batch: Vec<Submission>| {
+        sizes.lock().unwrap().push(batch.len());
+        std::future::pending()
+    };
+    let sizes_after = async |time| {
+        tokio::time::sleep(time).await;
+        sizes.lock().unwrap().clone()
+    };
+    let enqueue = || batcher.enqueue(work_of(PriorityLane::Add, 1, 1), Instant::now() + SOON);
+    let requests = async {
+        let mut waiting = Vec::new();
+        for _ in 0..4 {
+            waiting.push(enqueue());
+            assert_eq!(sizes_after(LATE / 20).await, [1]);
+        }
+        synced.notify_waiters();
+        assert_eq!(sizes_after(LATE / 20).await, [1, 3], "it doesn't wait for the commit");
+        waiting.push(enqueue());
+        assert_eq!(sizes_after(LATE / 20).await, [1, 3]);
+        assert_eq!(sizes_after(LATE).await, [1, 3, 1], "or for a slow disk");
+    };
+    tokio::select! {
+        biased;
+        () = batcher.run(3, || Some(synced.notified()), carry) => unreachable!(),
+        () = requests => {}
     }
 }
