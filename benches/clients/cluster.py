@@ -136,6 +136,10 @@ class Cluster:
             self.kill(voter)
         self._home.cleanup()
 
+    def wrapper(self, voter: int) -> list[str]:
+        """Return the command that runs a voter's own command."""
+        return []
+
     def start(self, voter: int) -> None:
         """Start a voter, and wait until it is ready to serve."""
         home = self.folder
@@ -143,6 +147,7 @@ class Cluster:
         with (home / f"n{voter}.log").open("ab") as log:
             self._voters[voter] = subprocess.Popen(
                 [
+                    *self.wrapper(voter),
                     *(self._program, "serve", "--node-id", f"n{voter}", "--data-dir", str(home / f"n{voter}")),
                     *("--listen", f"127.0.0.1:{PORT + voter}", "--peer-listen", f"127.0.0.1:{PORT + 100 + voter}"),
                     *("--bootstrap-expect", str(len(self._numbers))),

@@ -487,6 +487,7 @@ fn answered(rev: u64, response: CommandReply) -> CallOutcome {
         | CommandReply::TakenOver(first)
         | CommandReply::Discarded { once: first, .. }
         | CommandReply::DeadLettersBound(first)
+        | CommandReply::RetentionSet(first)
         | CommandReply::QueueDeleted(first)
         | CommandReply::DrainSet(first)
         | CommandReply::OnJobs { once: first, .. }

@@ -16,7 +16,7 @@ use crate::cli::{
         add, cancel, change, count, discard, errors, get, history, list, logs, retry, schedule,
         send, signal, why,
     },
-    queues::{dead_letters, operate, queues, set_queue, shares, usage},
+    queues::{dead_letters, operate, queues, retention, set_queue, shares, usage},
     work::{
         claim, complete, fail, gossip, heartbeat, release,
         resume::{checkpoint, restart, step, wait},
@@ -195,6 +195,8 @@ pub(super) enum Command {
     Purge(operate::PurgeArgs),
     /// Show or change how many failed jobs are kept beyond an hour.
     DeadLetters(dead_letters::DeadLettersArgs),
+    /// Show or change how long finished jobs and their ids are kept.
+    Retention(retention::RetentionArgs),
     /// Show all workers, or one.
     Workers(workers::WorkersArgs),
     /// Stop giving a worker new jobs.

@@ -183,6 +183,7 @@ fn run(
             Command::Retry(args) => interruptible(args.run(&session)).await,
             Command::Discard(args) => interruptible(args.run(&session)).await,
             Command::DeadLetters(args) => interruptible(args.run(&session)).await,
+            Command::Retention(args) => interruptible(args.run(&session)).await,
             Command::Shares(args) => interruptible(args.run(&session)).await,
             Command::Queues(args) => interruptible(args.run(&session)).await,
             Command::Usage(args) => interruptible(args.run(&session)).await,

@@ -35,6 +35,7 @@ const GROUPS: &[(&str, &[&str])] = &[
             "resume",
             "purge",
             "dead-letters",
+            "retention",
             "workers",
             "drain",
             "undrain",

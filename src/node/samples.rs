@@ -166,6 +166,7 @@ fn name(command: &Command) -> &'static str {
             Action::MoveBack { .. } => "move_back",
             Action::RetryFrom { .. } => "retry_from",
             Action::CreateProvisionalQueue(_) => "create_provisional_queue",
+            Action::SetRetention(_) => "set_retention",
         },
     }
 }
@@ -490,7 +491,7 @@ fn commands_since_7() -> [Command; 10] {
     ]
 }
 
-fn commands_since_8() -> [Command; 8] {
+fn commands_since_8() -> [Command; 9] {
     let (name, holding) = (|| "n".parse().unwrap(), || holding("j", 4));
     let wait = queue::Wait {
         holding: holding(),
@@ -510,6 +511,10 @@ fn commands_since_8() -> [Command; 8] {
     let signal = Box::new(queue::Signal { job: id("j"), name: name(), value: "1".into() });
     [
         operate(Action::CreateProvisionalQueue(queue("q"))),
+        operate(Action::SetRetention(queue::SetRetention {
+            retention_ms: 600_000,
+            shortens_ids: true,
+        })),
         Command::Save(Box::new(queue::Save { holding: holding(), target, value: "no".into() })),
         Command::SignalWith { signal, digest: 7 },
         Command::WaitWith(Box::new(queue::WorkflowWait {

@@ -184,7 +184,7 @@ impl Command {
 impl Action {
     fn since(&self) -> u32 {
         match self {
-            Self::CreateProvisionalQueue(_) => 8,
+            Self::CreateProvisionalQueue(_) | Self::SetRetention(_) => 8,
             Self::RetryIgnoringDependencies(_) | Self::MoveBack { .. } | Self::RetryFrom { .. } => {
                 7
             }

@@ -260,7 +260,7 @@ pub struct Dependency {
     /// What the job produced. Absent when it produced nothing, or was left out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<Box<RawValue>>,
-    /// `true` when the result was left out, because a response has at most 1 MiB of results. `GET /work/get` shows it.
+    /// `true` when the result was left out, because a response has at most 1 MiB of results, or because the job was removed. `GET /work/get` shows it while it is stored.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub omitted: bool,
 }

@@ -39,6 +39,7 @@ pub fn bodies(bytes: &[u8]) {
     sent_again(bytes, SendRequest::parse);
     sent_again(bytes, WorkflowSaveRequest::parse);
     sent_again(bytes, SetDeadLettersRequest::parse);
+    sent_again(bytes, SetRetentionRequest::parse);
     sent_again(bytes, SetQueueRequest::parse);
     sent_again(bytes, SetScheduleRequest::parse);
     sent_again(bytes, SignalRequest::parse);

@@ -137,7 +137,7 @@ pub(super) fn freshness(fields: &mut Fields<'_>) -> Result<Freshness, ApiError> 
     }
 }
 
-/// A job. An hour after its end, the cluster keeps only a tombstone with `work_id`, `state` and the last `token`. The
+/// A job. After its retention, the cluster keeps only a tombstone with `work_id`, `state` and the last `token`. The
 /// archive of the responding server may still have the other fields.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Job {

@@ -209,6 +209,7 @@ fn every_format_is_taken_by_every_verb() {
             &["retry", format],
             &["discard", "--queue", format],
             &["dead-letters"],
+            &["retention"],
             &["cancel", format],
             &["purge", format],
             &["delete-queue", format],

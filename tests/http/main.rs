@@ -39,6 +39,7 @@ mod problems;
 mod queues;
 mod read;
 mod reference;
+mod retention;
 mod retry;
 mod rules;
 mod rust_client;

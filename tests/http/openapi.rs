@@ -52,6 +52,8 @@ const ROUTES: &[&str] = &[
     "POST /schedules/{name}/run",
     "GET /dead-letters",
     "PUT /dead-letters",
+    "GET /retention",
+    "PUT /retention",
     "GET /work/why/{work_id}",
     "GET /queues/{name}/why",
     "GET /queues/{name}/shares",

@@ -93,6 +93,7 @@ async fn answers(site: &TestNode) -> Vec<(String, crate::support::Reply)> {
         "GET /workers/w",
         "GET /workers",
         "GET /dead-letters",
+        "GET /retention",
         "POST /schedules/s/pause",
         "POST /schedules/s/resume",
         "POST /schedules/s/run",
@@ -105,6 +106,7 @@ async fn answers(site: &TestNode) -> Vec<(String, crate::support::Reply)> {
         send(method, path, "").await;
     }
     send("PUT", "/dead-letters", "{}").await;
+    send("PUT", "/retention", r#"{"retention_ms":"2h"}"#).await;
     replies
 }
 
@@ -141,6 +143,7 @@ async fn every_answer_carries_its_revision_and_who_gave_it() {
         assert_eq!(reply.headers["x-queue-rev"], rev.to_string(), "{path}");
         assert_eq!(reply.headers["x-queue-node"], "n1", "{path}");
         assert_eq!(reply.headers["x-queue-leader"], "n1", "{path}");
+        assert_eq!(reply.headers["x-queue-cluster"].len(), 16, "{path}");
     }
     assert!(site.get("/nowhere").await.headers.contains_key("x-queue-rev"));
 }

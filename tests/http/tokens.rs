@@ -23,7 +23,8 @@ const WHO: &[(&str, &str)] = &[
         "read work admin",
         "GET /work/get/{work_id}, GET /work/status, GET /rates, GET /usage, GET /work/for-node/{node_id}, GET /work/list, GET /work/history, \
          GET /work/count, GET /work/errors, GET /work/why/{work_id}, GET /schedules, GET /schedules/{name}, \
-         GET /dead-letters, GET /queues, GET /queues/{name}, GET /queues/{name}/why, GET /queues/{name}/shares, GET /workers, \
+         GET /dead-letters, GET /retention, \
+         GET /queues, GET /queues/{name}, GET /queues/{name}/why, GET /queues/{name}/shares, GET /workers, \
          GET /workers/{node_id}, GET /status, GET /election/status, GET /lease/status, GET /gossip/peers, \
          GET /work/logs/{work_id}, GET /events, GET /metrics, GET /openapi.json",
     ),
@@ -45,7 +46,7 @@ const WHO: &[(&str, &str)] = &[
     (
         "manage admin",
         "DELETE /work/logs/{work_id}, POST /work/bulk, PUT /schedules/{name}, DELETE /schedules/{name}, POST /schedules/{name}/pause, \
-         POST /schedules/{name}/resume, POST /schedules/{name}/run, PUT /dead-letters, PUT /queues/{name}, \
+         POST /schedules/{name}/resume, POST /schedules/{name}/run, PUT /dead-letters, PUT /retention, PUT /queues/{name}, \
          POST /queues/{name}/pause, POST /queues/{name}/resume, POST /queues/{name}/purge, \
          POST /workers/{node_id}/drain, POST /workers/{node_id}/resume",
     ),

@@ -45,7 +45,8 @@ features!(
     Waits,
     StepErrors,
     Messages,
-    Restarts
+    Restarts,
+    Retention
 );
 
 pub(crate) type Pair = (Feature, Feature);
@@ -111,6 +112,7 @@ fn of_action(action: &Action) -> Vec<Feature> {
         | Action::RetryJobs(_)
         | Action::RetryIgnoringDependencies(_) => Feature::Retry,
         Action::MoveBack { .. } => Feature::DeadLetters,
+        Action::SetRetention(_) => Feature::Retention,
         Action::ChangeJob(_) => Feature::Change,
         Action::CreateProvisionalQueue(_)
         | Action::PauseQueue { .. }

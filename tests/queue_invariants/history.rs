@@ -54,6 +54,8 @@ pub(crate) enum Step {
     Purge(Queue),
     PauseShare(Queue, u64),
     Shortage(bool),
+    /// Sets the retention to this many times the shortest, with or without `shortens_ids`.
+    Retention(u64, bool),
     Wait(u64),
     /// Waits until this many ms after the next deadline.
     WaitForDeadline(i64),
@@ -319,6 +321,7 @@ impl Generator {
             | Feature::StepErrors
             | Feature::Messages
             | Feature::Restarts
+            | Feature::Retention
             | Feature::Shortage => return vec![],
         }]
     }
@@ -431,6 +434,9 @@ impl Generator {
                 vec![on_job(JobAction::RetryFrom(None))]
             }
             Feature::Restarts => vec![Step::Restart(position)],
+            Feature::Retention => {
+                vec![Step::Retention(self.pick(&[1, 1, 4]), self.0.random_ratio(1, 3))]
+            }
             Feature::Needs => vec![Step::RunWithoutGpu(queue)],
             Feature::Shortage => vec![Step::Shortage(self.0.random_ratio(3, 4))],
             Feature::Delay

@@ -145,6 +145,10 @@ impl Run {
                     with_results: true,
                 })]);
             }
+            Step::Retention(times, shortens_ids) => {
+                let retention_ms = times * REPEAT_MS;
+                self.operate(Action::SetRetention(SetRetention { retention_ms, shortens_ids }));
+            }
             Step::Wait(ms) => return self.wait_until(now + ms),
             Step::WaitForDeadline(ms) => {
                 return self.wait_until(
@@ -229,6 +233,9 @@ impl Run {
                     _ => None,
                 }
             }));
+            let is_default = self.state.retention().retention_ms == 2 * REPEAT_MS;
+            job.effects
+                .extend((outline.state.is_terminal() && !is_default).then_some(Feature::Retention));
             let is_leased = |state| matches!(state, JobState::Claimed | JobState::Running);
             let has_ended = is_leased(job.state) && !is_leased(outline.state);
             job.effects.extend((has_ended && self.is_short).then_some(Feature::Shortage));

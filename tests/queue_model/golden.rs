@@ -559,7 +559,7 @@ fn rules_make_of_a_history_what_each_version_made() {
     );
     assert_eq!(
         made_of_a_history(8, true),
-        (154_024, 4_184_334_615_884_114_446),
+        (153_017, 1_868_666_836_343_614_972),
         "version 8: {CHANGED}"
     );
     assert_eq!(

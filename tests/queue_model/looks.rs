@@ -38,6 +38,7 @@ pub(crate) fn compare_everything(state: &State, model: &Model) -> Result<(), Str
     same("the totals", &state.totals(), &model.totals())?;
     same("the shortage", &state.is_short_of_space(), &model.is_short)?;
     same("the version", &state.version(), &model.version)?;
+    same("the retention", &state.retention().retention_ms, &model.retention)?;
     same("the dead letters", &state.dead_letters(), &model.dead_letters())?;
     let Deadlines { clock, wall, is_behind } = state.deadlines();
     let deadlines = (clock.map(|at| at.0), wall.map(|at| at.0), is_behind);

@@ -26,6 +26,7 @@ mod purge;
 mod queues;
 mod rates;
 mod reservations;
+mod retention;
 mod retry;
 mod saved;
 mod schedules;
@@ -70,6 +71,10 @@ pub(crate) struct Model {
     pub(crate) jobs: Vec<Job>,
     /// In the order of burial.
     pub(crate) graves: Vec<Grave>,
+    pub(crate) retention: u64,
+    /// The time of each change, and the retention until then.
+    former_retentions: Vec<(u64, u64)>,
+    are_ids_shortened: bool,
     /// Those that exist, and deleted ones of which jobs are left.
     pub(crate) queues: Vec<Queue>,
     pub(crate) workers: Vec<Worker>,
@@ -245,6 +250,8 @@ pub(crate) struct Grave {
     pub(crate) state: JobState,
     pub(crate) last: Option<Attempt>,
     pub(crate) until: u64,
+    /// When it goes at the latest, because ids were shortened.
+    cutoff: Option<u64>,
     /// What came out, if it left early, and until when that is kept.
     pub(crate) result: Option<Bytes>,
     pub(crate) kept_until: Option<u64>,
@@ -300,6 +307,9 @@ impl Model {
             added: 0,
             jobs: Vec::new(),
             graves: Vec::new(),
+            retention: limits.retention_ms,
+            former_retentions: Vec::new(),
+            are_ids_shortened: false,
             queues: Vec::new(),
             workers: Vec::new(),
             memories: Vec::new(),

@@ -94,6 +94,10 @@ pub(crate) enum Rule {
     LostDependenciesAreRecorded,
     DroppedLettersAreLost,
     LargestQueueLosesLetters,
+    IdsAreShortenedOnRequest,
+    FailedJobsKeepPeriods,
+    IdsKeepDeadlines,
+    IdsLeaveByDeadline,
     GoneDependenciesRefuse,
     AddsRepeatAfterMove,
     MarkNamesFirstSource,
@@ -395,7 +399,11 @@ const RULES_OF_RESUMING: [Rule; 25] = [
 ];
 
 /// The rules of version 8.
-const RULES_SINCE_8: [Rule; 13] = [
+const RULES_SINCE_8: [Rule; 17] = [
+    Rule::IdsAreShortenedOnRequest,
+    Rule::FailedJobsKeepPeriods,
+    Rule::IdsKeepDeadlines,
+    Rule::IdsLeaveByDeadline,
     Rule::LargestQueueLosesLetters,
     Rule::FirstAddDecides,
     Rule::RetriesKeepDelays,

@@ -501,6 +501,9 @@ const RESUMING: &[&str] = &[
 /// What came with the eighth version of the rules.
 const SINCE_8: &[&str] = &[
     "worker announced",
+    "retention set",
+    "id leaves before an older one",
+    "id forgotten early on request",
     "dead letter of the largest queue dropped",
     "provisional queue created",
     "provisional queue stays public",
@@ -638,6 +641,7 @@ fn names_of(reply: &CommandReply) -> Vec<String> {
         CommandReply::TakenOver(once) => named("took over", once),
         CommandReply::Discarded { once, count: 0 } => named("discarded none", once),
         CommandReply::Discarded { once, .. } => named("discarded some", once),
+        CommandReply::RetentionSet(_) => vec!["retention set".into()],
         CommandReply::DeadLettersBound(once) => named("dead letters bound", once),
         CommandReply::OnJobs { once, .. } => named("done to many", once),
         CommandReply::JobChanged(once) => named("job changed", once),

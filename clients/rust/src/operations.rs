@@ -20,10 +20,11 @@ use crate::{
         CloseRequest, CountResponse, CreateTokenRequest, CreateTokenResponse, DeadLettersResponse,
         DiscardRequest, DiscardResponse, ErrorsResponse, GossipKeysResponse, ListForm, ListOrder,
         ListResponse, OperationRequest, PauseQueueRequest, QueueOperated, QueueResponse,
-        QueuesResponse, ReloadResponse, ResumeQueueRequest, RetryRequest, RetryResponse,
-        RevokeTokenResponse, ScheduleOperated, ScheduleResponse, SchedulesResponse,
-        SetDeadLettersRequest, SetRetentionRequest, RetentionResponse, SetQueueRequest, SetQueueResponse, SetScheduleRequest,
-        TokensResponse, WhyResponse, WorkerOperated, WorkerResponse, WorkersResponse,
+        QueuesResponse, ReloadResponse, ResumeQueueRequest, RetentionResponse, RetryRequest,
+        RetryResponse, RevokeTokenResponse, ScheduleOperated, ScheduleResponse, SchedulesResponse,
+        SetDeadLettersRequest, SetQueueRequest, SetQueueResponse, SetRetentionRequest,
+        SetScheduleRequest, TokensResponse, WhyResponse, WorkerOperated, WorkerResponse,
+        WorkersResponse,
     },
 };
 

@@ -254,7 +254,7 @@ function NoJobs({ query }: { query: URLSearchParams }) {
       </Empty>
     );
   return (
-    <Empty title="No job matches. Finished jobs leave this list after an hour; failed jobs stay until you retry or discard them.">
+    <Empty title="No job matches. Finished jobs leave this list after their retention; failed jobs stay until you retry or discard them.">
       <Command text={command("list", ...filterFlags(query))} />
     </Empty>
   );

@@ -19,7 +19,7 @@ use crate::conditions::{DISK_FULL, MEMORY_FULL};
 pub(super) const SHORT_RESULT_BYTES: usize = 256;
 
 /// The kinds of commands that clients submit, as [`kind`] names them. Claims go another way, and have their own checkers.
-pub const COMMANDS: [&str; 59] = [
+pub const COMMANDS: [&str; 60] = [
     "`add`",
     "`add` with conditions",
     "`start`",
@@ -41,6 +41,7 @@ pub const COMMANDS: [&str; 59] = [
     "`discard`",
     "`discard` of a queue",
     "`dead-letters`",
+    "`retention`",
     "`change`",
     "`retry` in bulk",
     "`cancel` in bulk",
@@ -241,6 +242,7 @@ fn kind_of_action(action: &Action) -> &'static str {
         Action::DiscardJob(_) => "`discard`",
         Action::DiscardJobs(_) => "`discard` of a queue",
         Action::BoundDeadLetters(_) => "`dead-letters`",
+        Action::SetRetention(_) => "`retention`",
         Action::ChangeJob(_) => "`change`",
         Action::OnJobs(on) => match on.action {
             BulkAction::Retry => "`retry` in bulk",

@@ -43,10 +43,11 @@ pub(crate) fn refused(rejection: Rejection, rev: Rev) -> Failure {
 /// The entry of the error table for a rejection. The state is unchanged after any rejection.
 fn rejected(rejection: Rejection, shape: SingleOrBatch) -> ApiError {
     match rejection {
-        Rejection::JobNotFound { job } => {
-            ApiError::new(Code::NotFound, format!("There is no job {job}."))
-                .with("work_id", job.as_str())
-        }
+        Rejection::JobNotFound { job } => ApiError::new(
+            Code::NotFound,
+            format!("There is no job {job}. Finished jobs are removed after their retention."),
+        )
+        .with("work_id", job.as_str()),
         Rejection::StaleToken { job, current_token, holder, state, ended_as } => {
             let why = match (&holder, ended_as) {
                 (Some(holder), _) => format!("{holder} holds it with another token"),

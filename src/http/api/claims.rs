@@ -2,20 +2,17 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use super::dependencies;
 use crate::{
     http::{
         answer::{Failure, Reply, SingleOrBatch, accepted, refusal},
-        call::{Call, steps::DEPENDENCIES_A_STEP},
+        call::Call,
         connection::{Activity, UndeliveredJobs},
         convert::{command, present},
     },
-    node::{Consistency, Unavailable},
-    queue::{ClaimedJob, Command, DependencyView, JobId, LeaseRef, Outcome, Rev, State},
-    wire::{ClaimBatchResponse, ClaimKind, ClaimRequest, ClaimResponse, Dependency, Done, Work},
+    queue::{ClaimedJob, Command, LeaseRef, Outcome, Rev},
+    wire::{ClaimBatchResponse, ClaimKind, ClaimRequest, ClaimResponse, Done, Work},
 };
-
-/// The most bytes of dependencies' results in one response.
-const RESULTS_BYTES_MAX: usize = 1 << 20;
 
 pub(super) async fn claim(call: Call) -> Result<Reply, Failure> {
     let got = claimed(call, ClaimKind::One).await?;
@@ -86,12 +83,12 @@ async fn claimed(mut call: Call, kind: ClaimKind) -> Result<ClaimedJobs, Failure
     let grants = is_ours.then(|| UndeliveredJobs::new(handle.clone(), holdings(&claimed)));
     let mut known = None;
     if wants_dependencies {
-        known = Some(dependencies(&call, &claimed).await?);
+        known = Some(dependencies::of_claimed(&call, &claimed).await?);
     }
     let delivery = grants.map(|grants| (call.activity, grants));
     let mut work: Vec<Work> = claimed.into_iter().map(present::work).collect();
     if let Some(known) = known {
-        attach_dependencies(&mut work, known);
+        dependencies::attach(&mut work, known);
     }
     Ok(ClaimedJobs { work, rev, delivery: JobDeliveryGuard(delivery) })
 }
@@ -138,7 +135,7 @@ pub(super) async fn end_and_claim(
     let (outcomes, claimed, rev) = ended.map_err(|error| refusal(handle, error))?;
     let grants = (!is_named).then(|| UndeliveredJobs::new(handle.clone(), holdings(&claimed)));
     let known = if wants_dependencies && !claimed.is_empty() {
-        dependencies(call, &claimed).await
+        dependencies::of_claimed(call, &claimed).await
     } else {
         Ok(BTreeMap::new())
     };
@@ -149,64 +146,9 @@ pub(super) async fn end_and_claim(
     };
     let mut work: Vec<Work> = claimed.into_iter().map(present::work).collect();
     if wants_dependencies {
-        attach_dependencies(&mut work, known);
+        dependencies::attach(&mut work, known);
     }
     Ok((outcomes, NextJobs { work, rev, delivery }))
-}
-
-/// The states and results of the jobs that the claimed jobs depend on, as far as the caller may see them.
-async fn dependencies(
-    call: &Call,
-    claimed: &[ClaimedJob],
-) -> Result<BTreeMap<JobId, Vec<DependencyView>>, Unavailable> {
-    let jobs: Vec<JobId> = claimed
-        .iter()
-        .filter_map(|claimed| match claimed {
-            ClaimedJob::Granted(grant) => Some(grant.job.clone()),
-            ClaimedJob::Lost { .. } => None,
-        })
-        .collect();
-    let (mut known, mut jobs) = (BTreeMap::new(), jobs.into_iter());
-    let mut consistency = Consistency::Linearizable;
-    // Writes wait during a read, and a thousand jobs may have a million dependencies.
-    while jobs.len() > 0 {
-        let looked = |state: &State| {
-            let mut count = 0;
-            while count < DEPENDENCIES_A_STEP
-                && let Some(job) = jobs.next()
-            {
-                let mut dependencies = state.dependencies(&job).unwrap_or_default();
-                count += dependencies.len();
-                dependencies.retain(|dependency| call.sees(dependency.queue.as_ref()));
-                known.insert(job, dependencies);
-            }
-        };
-        // The jobs are already granted, so the error "certainly not applied" would be wrong.
-        let read = call.server.handle.read(consistency, call.hold, looked).await;
-        read.map_err(|_| Unavailable::OutcomeUnknown)?;
-        consistency = Consistency::Stale;
-        tokio::task::yield_now().await;
-    }
-    Ok(known)
-}
-
-fn attach_dependencies(work: &mut [Work], mut known: BTreeMap<JobId, Vec<DependencyView>>) {
-    let mut bytes = 0;
-    for work in work {
-        let Work::Granted(job) = work else { continue };
-        let told = job.dependencies.get_or_insert_default();
-        for dependency in known.remove(&job.work_id).unwrap_or_default() {
-            bytes += dependency.result.as_ref().map_or(0, bytes::Bytes::len);
-            let omitted = dependency.result.is_some() && bytes > RESULTS_BYTES_MAX;
-            let result = dependency.result.filter(|_| !omitted);
-            told.push(Dependency {
-                work_id: dependency.id,
-                state: dependency.state,
-                result: result.as_ref().map(present::json),
-                omitted,
-            });
-        }
-    }
 }
 
 fn holdings(claimed: &[ClaimedJob]) -> Vec<LeaseRef> {

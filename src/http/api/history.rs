@@ -1,7 +1,7 @@
 //! Finished jobs: `GET /work/history`, and jobs that `GET /work/get` finds only in the archive. Each
 //! node has its own archive, so archived jobs are marked, and no guarantee covers them.
 
-use std::collections::BTreeMap;
+use std::iter;
 
 use crate::{
     http::{
@@ -10,7 +10,7 @@ use crate::{
         convert::present::views,
     },
     node::{ArchiveQuery, ArchiveUnavailable},
-    queue::{JobId, JobNumber, JobState, JobView, State},
+    queue::{JobId, JobState, JobView, Limits, RetentionView, State},
     wire::{HistoryQuery, HistoryResponse, Job},
 };
 
@@ -21,17 +21,26 @@ pub(super) async fn history(call: Call) -> Result<Reply, Failure> {
     let query = HistoryQuery::parse(call.query.as_deref())?;
     let HistoryQuery { ref states, limit, freshness } = query;
     let handle = &call.server.handle;
-    let looked = |state: &State| (state.history(states, limit), state.wall());
+    let looked = |state: &State| (state.history(states, limit), state.wall(), state.retention());
     let view = handle.read(consistency(freshness), call.hold, looked).await?;
-    let (mut kept, now) = view.value;
+    let (mut kept, now, RetentionView { retention_ms, .. }) = view.value;
+    // Failed jobs outlast a short retention, so the archive may have newer jobs.
+    let outlasts = |job: &JobView| {
+        retention_ms < Limits::default().retention_ms
+            && job.state == JobState::Failed
+            && job.finished_at.is_some_and(|at| at.0 + retention_ms < now.0)
+    };
+    let older = kept.split_off(kept.iter().position(outlasts).unwrap_or(kept.len()));
     let mut page = PageBuilder::of(limit);
-    kept.retain(|job| page.takes(job));
-    handle.fill_payloads(kept.iter_mut().map(|job| &mut job.payload.bytes)).await?;
-    page.jobs.extend(kept.into_iter().map(|job| views::whole(job, now)));
-    let archived = page.fill_from_archive(&call, query.states).await;
+    page.extend(kept.into_iter().map(|job| (job, false)));
+    let archived = page.fill_from_archive(&call, query.states, older).await;
+    handle.fill_payloads(page.jobs.iter_mut().map(|(job, _)| &mut job.payload.bytes)).await?;
+    let shown = |(job, is_archived)| {
+        call.shown(if is_archived { views::archived(job) } else { views::whole(job, now) })
+    };
     let body = HistoryResponse {
         count: page.jobs.len(),
-        history: page.jobs.into_iter().map(|job| call.shown(job)).collect(),
+        history: page.jobs.into_iter().map(shown).collect(),
         archive_unavailable: archived.err().map(|unavailable| unavailable.to_string()),
         rev: view.rev,
     };
@@ -40,8 +49,8 @@ pub(super) async fn history(call: Call) -> Result<Reply, Failure> {
 
 /// The jobs that a response has so far.
 struct PageBuilder {
-    jobs: Vec<Job>,
-    shown: BTreeMap<JobNumber, JobId>,
+    /// Each with whether it is from the archive.
+    jobs: Vec<(JobView, bool)>,
     bytes: usize,
     limit: usize,
     is_full: bool,
@@ -49,41 +58,51 @@ struct PageBuilder {
 
 impl PageBuilder {
     fn of(limit: usize) -> Self {
-        Self { jobs: vec![], shown: BTreeMap::new(), bytes: 0, limit, is_full: false }
+        Self { jobs: vec![], bytes: 0, limit, is_full: false }
     }
 
-    /// Whether a job fits. After the first job that doesn't fit, none does, so that the history has no
-    /// gaps.
-    fn takes(&mut self, job: &JobView) -> bool {
-        self.bytes += views::bytes_of(job);
-        self.is_full |= self.shown.len() >= self.limit;
-        self.is_full |= self.bytes > HISTORY_BYTES && !self.shown.is_empty();
-        if !self.is_full {
-            self.shown.insert(job.number, job.id.clone());
+    /// Adds the jobs that fit. After the first job that doesn't fit, none does, so that the history has no gaps.
+    fn extend(&mut self, jobs: impl IntoIterator<Item = (JobView, bool)>) {
+        for job in jobs {
+            self.bytes += views::bytes_of(&job.0);
+            self.is_full |= self.jobs.len() >= self.limit;
+            self.is_full |= self.bytes > HISTORY_BYTES && !self.jobs.is_empty();
+            if self.is_full {
+                return;
+            }
+            self.jobs.push(job);
         }
-        !self.is_full
     }
 
+    /// Adds archived jobs, merged with the `older` jobs of the state.
     async fn fill_from_archive(
         &mut self,
         call: &Call,
         states: Vec<JobState>,
+        older: Vec<JobView>,
     ) -> Result<(), ArchiveUnavailable> {
         if self.is_full || self.jobs.len() == self.limit {
             return Ok(());
         }
+        // A job that left the state after it was read is in both.
+        let kept = self.jobs.iter().map(|(job, _)| job).chain(&older);
         let wanted = ArchiveQuery {
             states,
-            // A job that left the state after it was read is in both, so skip the jobs that are already
-            // shown.
-            except: self.shown.clone(),
+            except: kept.map(|job| (job.number, job.id.clone())).collect(),
             limit: self.limit - self.jobs.len(),
             bytes_max: HISTORY_BYTES.saturating_sub(self.bytes),
         };
-        let archived = call.server.handle.archived_history(wanted).await?.into_iter();
-        let fitting: Vec<JobView> = archived.filter(|job| self.takes(job)).collect();
-        self.jobs.extend(fitting.into_iter().map(views::archived));
-        Ok(())
+        let mut older = older.into_iter().map(|job| (job, false)).peekable();
+        let archived = call.server.handle.archived_history(wanted).await.map(|archived| {
+            for job in archived {
+                self.extend(iter::from_fn(|| {
+                    older.next_if(|it| it.0.finished_at >= job.finished_at)
+                }));
+                self.extend([(job, true)]);
+            }
+        });
+        self.extend(older);
+        archived
     }
 }
 

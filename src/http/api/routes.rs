@@ -10,8 +10,8 @@ use hyper::{
 
 use super::{
     admin, audit, bulk, ca, claims, closing, cluster, dashboard, dead_letters, events, history,
-    jobs, lease, list, logs, metrics, openapi, peers, queues, read, retry, saved, schedules,
-    settle, signals, statistics, tokens, voters, why, workers,
+    jobs, lease, list, logs, metrics, openapi, peers, queues, read, retention, retry, saved,
+    schedules, settle, signals, statistics, tokens, voters, why, workers,
 };
 use crate::{
     http::{
@@ -36,15 +36,15 @@ use crate::{
         LogsResponse, NamesQuery, NodeStatus, OperationRequest, PageQuery, PauseQueueRequest,
         PeersResponse, QueueOperated, QueueResponse, QueuesResponse, RatesQuery, RatesResponse,
         ReadQuery, Ready, ReleaseRequest, ReloadResponse, RemoveVoterRequest, RestartRequest,
-        ResumeQueueRequest, RetryRequest, RetryResponse, RevokeTokenResponse, SaveResponse,
-        SavedResponse, ScheduleOperated, ScheduleResponse, SchedulesQuery, SchedulesResponse,
-        SendRequest, SendResponse, SetDeadLettersRequest, SetQueueRequest, SetQueueResponse,
-        SetScheduleRequest, SettleResponse, SharesResponse, ShutdownResponse, SignalRequest,
-        SignalResponse, SnapshotResponse, StatusQuery, TokensResponse, TransferRequest,
-        TransferResponse, UsageQuery, UsageResponse, VoterRequest, VoterResponse, WaitResponse,
-        WhyResponse, WorkStatus, WorkerOperated, WorkerResponse, WorkersResponse,
-        WorkflowFailRequest, WorkflowSaveRequest, WorkflowSavedQuery, WorkflowStartRequest,
-        WorkflowWaitRequest, WriteLogsRequest, WriteLogsResponse,
+        ResumeQueueRequest, RetentionResponse, RetryRequest, RetryResponse, RevokeTokenResponse,
+        SaveResponse, SavedResponse, ScheduleOperated, ScheduleResponse, SchedulesQuery,
+        SchedulesResponse, SendRequest, SendResponse, SetDeadLettersRequest, SetQueueRequest,
+        SetQueueResponse, SetRetentionRequest, SetScheduleRequest, SettleResponse, SharesResponse,
+        ShutdownResponse, SignalRequest, SignalResponse, SnapshotResponse, StatusQuery,
+        TokensResponse, TransferRequest, TransferResponse, UsageQuery, UsageResponse, VoterRequest,
+        VoterResponse, WaitResponse, WhyResponse, WorkStatus, WorkerOperated, WorkerResponse,
+        WorkersResponse, WorkflowFailRequest, WorkflowSaveRequest, WorkflowSavedQuery,
+        WorkflowStartRequest, WorkflowWaitRequest, WriteLogsRequest, WriteLogsResponse,
     },
 };
 
@@ -213,6 +213,17 @@ fn jobs() -> Vec<Route> {
             .takes::<SetDeadLettersRequest>()
             .takes_idempotency_key()
             .returns::<DeadLettersResponse>(),
+        Route::new(Method::GET, "/retention", READ, retention::get)
+            .with_summary("Shows how long the cluster keeps finished jobs and their ids.")
+            .query::<ReadQuery>(&["consistency"])
+            .returns::<RetentionResponse>(),
+        Route::new(Method::PUT, "/retention", MANAGE, retention::set)
+            .audits(&["retention_ms", "shorten_ids"])
+            .fails(&[Code::IdConflict])
+            .with_summary("Sets how long the cluster keeps finished jobs and their ids.")
+            .takes::<SetRetentionRequest>()
+            .takes_idempotency_key()
+            .returns::<RetentionResponse>(),
         Route::new(Method::GET, "/work/list", READ, list::list)
             .with_summary("Lists the jobs that meet all conditions, oldest or newest first, page by page.")
             .query::<PageQuery>(&[FILTER_QUERY, &["limit", "after", "consistency", "order", "brief", "preview", "retrying"]].concat())

@@ -207,7 +207,8 @@ pub(crate) fn foreign_queue(name: &str) -> ApiError {
 }
 
 pub(crate) fn no_job(id: &JobId) -> ApiError {
-    ApiError::new(Code::NotFound, format!("There is no job {id}.")).with("work_id", id.as_str())
+    let error = format!("There is no job {id}. Finished jobs are removed after their retention.");
+    ApiError::new(Code::NotFound, error).with("work_id", id.as_str())
 }
 
 pub(crate) fn all_queues_needed() -> ApiError {

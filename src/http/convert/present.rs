@@ -182,6 +182,7 @@ pub(crate) fn operated(response: CommandReply) -> Option<OperationResult> {
         CommandReply::QueueDeleted(once)
         | CommandReply::DrainSet(once)
         | CommandReply::DeadLettersBound(once)
+        | CommandReply::RetentionSet(once)
         | CommandReply::JobChanged(once)
         | CommandReply::AccessChanged(once)
         | CommandReply::Audited(once) => (once, rest),

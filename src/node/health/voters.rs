@@ -444,6 +444,11 @@ impl HealthMonitor {
         self.memory_lacks_of(Pressure::NoAdds)
     }
 
+    /// The voters for whose memory finished jobs are evicted.
+    pub(crate) fn evicting_for_memory(&self) -> Vec<(Peer, LowMemory)> {
+        self.memory_lacks_of(Pressure::Evicting)
+    }
+
     /// The voters whose memory is at least this short.
     fn memory_lacks_of(&self, least: Pressure) -> Vec<(Peer, LowMemory)> {
         let (own, others) = (self.memory.need(), self.memory_lacks().clone());

@@ -22,6 +22,10 @@ use crate::{
 const JOBS_MAX: u32 = 600;
 /// How often to check whether eviction is needed, and how long to wait when nothing is left to remove.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// The pause after an eviction that has caught up, so that finished jobs don't each take an entry.
+const CAUGHT_UP_PAUSE: Duration = Duration::from_millis(50);
+/// Callers may still wait for results. These stay for this long, ms, unless the cluster refuses new jobs.
+const RESULTS_STAY_MS: u64 = 60_000;
 /// A shortage ends when new jobs have been accepted for this long, so that it doesn't flap while a backlog is at the limit.
 const SHORTAGE_ENDS_AFTER: Duration = Duration::from_secs(3);
 /// How long the removal may take until it is applied.
@@ -106,10 +110,26 @@ impl FinishedJobEvictor {
         if pressure == Pressure::None {
             return false;
         }
-        // Callers may still wait for results. These only go when the cluster refuses new jobs otherwise.
-        let with_results = pressure >= Pressure::NoAdds;
-        let command = &Command::MakeRoom(EvictFinishedJobs { most: JOBS_MAX, with_results });
-        matches!(self.propose(command).await, Some(CommandReply::RoomMade(1..)))
+        let mut steps = self.evict(JOBS_MAX, pressure >= Pressure::NoAdds).await;
+        if steps < JOBS_MAX && self.pressure() == Pressure::Evicting {
+            let old =
+                self.replica.look(|it| it.state().results_older_than(RESULTS_STAY_MS, JOBS_MAX));
+            if old > 0 {
+                steps += self.evict(old, true).await;
+            }
+        }
+        if (1..JOBS_MAX).contains(&steps) {
+            sleep(CAUGHT_UP_PAUSE).await;
+        }
+        steps > 0
+    }
+
+    /// Returns the number of steps that the eviction took.
+    async fn evict(&self, most: u32, with_results: bool) -> u32 {
+        match self.propose(&Command::MakeRoom(EvictFinishedJobs { most, with_results })).await {
+            Some(CommandReply::RoomMade(steps)) => steps,
+            _ => 0,
+        }
     }
 
     /// Returns `None` if the command wasn't applied. The next check proposes it again.

@@ -136,6 +136,7 @@ fn action_refused_from(action: &Action) -> Pressure {
         | Action::DiscardJob(_)
         | Action::DiscardJobs(_)
         | Action::BoundDeadLetters(_)
+        | Action::SetRetention(_)
         | Action::PauseSchedule { .. }
         | Action::DeleteSchedule(_)
         | Action::CreateToken(_)
@@ -241,6 +242,7 @@ fn action_extra_cost(action: &Action) -> ExtraCommandCost<'_> {
         | Action::PauseShare { .. }
         | Action::DrainWorker { .. }
         | Action::BoundDeadLetters(_)
+        | Action::SetRetention(_)
         | Action::SetSchedule(_)
         | Action::PauseSchedule { .. }
         | Action::DeleteSchedule(_)
@@ -378,6 +380,7 @@ mod tests {
             | Action::DiscardJob(_)
             | Action::DiscardJobs(_)
             | Action::BoundDeadLetters(_)
+            | Action::SetRetention(_)
             | Action::PauseSchedule { .. }
             | Action::DeleteSchedule(_)
             | Action::CreateToken(_)

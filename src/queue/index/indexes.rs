@@ -29,7 +29,6 @@ use crate::{
         conditions::{DistinctNeeds, WorkerLoads},
         job::{Attempt, AttemptFlags, Job, Phase},
         lease::Lease,
-        tombstone::TombstoneNumber,
     },
     queues::{
         operation::OperationExpiries,
@@ -111,7 +110,7 @@ impl Indexes {
             indexes.add(job, state.queues.get(&job.attributes.queue));
         }
         for (number, tombstone) in state.tombstones.iter() {
-            indexes.inter(&tombstone.id, number);
+            indexes.places.insert_tombstone(&tombstone.id, number);
         }
         indexes.size += state.remains.values().map(RetainedResult::weigh).sum();
         indexes.size += state.lost_dependencies.keys().map(lost_dependency).sum();
@@ -187,7 +186,7 @@ impl Indexes {
         let purge = purge.filter(|_| !job.state().is_terminal());
         self.size += job.weigh();
         self.stored_bytes += job.stored_bytes();
-        self.places.insert(&job.id, JobOrTombstoneNumber::Job(job.number));
+        self.places.insert_job(&job.id, job.number);
         self.counts.add(job, purge);
         self.untried += usize::from(job.is_untried());
         self.timers.enter(job);
@@ -213,16 +212,11 @@ impl Indexes {
         }
     }
 
-    /// Adds a tombstone that was read from a snapshot or replaces a job.
-    pub(crate) fn inter(&mut self, id: &JobId, number: TombstoneNumber) {
-        self.places.insert(id, JobOrTombstoneNumber::Tombstone(number));
-    }
-
     /// Removes a finished job that leaves the state.
     pub(crate) fn remove(&mut self, job: &Job) {
         self.size -= job.weigh();
         self.stored_bytes -= job.stored_bytes();
-        self.places.remove(&job.id, JobOrTombstoneNumber::Job(job.number));
+        self.places.remove_job(&job.id, job.number);
         self.counts.remove(job);
         self.timers.leave(job);
         self.dependents.leave(job);

@@ -4,6 +4,7 @@ pub(crate) mod bit_set;
 pub(crate) mod by_name;
 pub(crate) mod by_number;
 pub(crate) mod counts;
+pub(crate) mod dense_set;
 pub(crate) mod dependent_counts;
 pub(crate) mod garbage;
 pub(crate) mod group;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::{
-    ClockMs, JobNumber, WallMs,
+    ClockMs, JobNumber, RetentionRecord, WallMs,
     index::keyed_job_set::KeyedJobSet,
     jobs::dead_letters::DeadLetters,
     model::job::{EndState, Job, Phase, WakeTime},
@@ -18,7 +18,7 @@ pub(crate) struct Timers {
     promises: BTreeSet<(ClockMs, JobNumber, TimerKind)>,
     /// The `run_at` times of jobs that wait for the wall clock.
     wall: BTreeSet<(WallMs, JobNumber)>,
-    /// The ends of retention. They have a set of their own, so that removing finished jobs never delays the expiry of a lease.
+    /// The ends of the default retention. They have a set of their own, so that removing finished jobs never delays the expiry of a lease.
     reaps: KeyedJobSet<ClockMs>,
     /// The ends of retention of failed jobs, which never leave early.
     failed: BTreeSet<(ClockMs, JobNumber)>,
@@ -157,17 +157,22 @@ impl Timers {
     }
 
     /// The first finished job whose retention has ended.
-    pub(crate) fn due_to_reap(&self, clock: ClockMs) -> Option<JobNumber> {
-        self.first_reap().filter(|first| first.0 <= clock).map(|first| first.1)
+    pub(crate) fn due_to_reap(
+        &self,
+        clock: ClockMs,
+        retention: &RetentionRecord,
+    ) -> Option<JobNumber> {
+        self.first_reap(retention).filter(|first| first.0 <= clock).map(|first| first.1)
     }
 
-    /// The first finished job that may leave early, if its retention ends by this time.
+    /// The first finished job that may leave early, if its default retention ends by this time.
     pub(crate) fn first_to_leave(&self, before: ClockMs) -> Option<JobNumber> {
         self.reaps.first().filter(|first| first.0 <= before).map(|first| first.1)
     }
 
-    fn first_reap(&self) -> Option<(ClockMs, JobNumber)> {
-        earlier(self.reaps.first(), self.failed.first().copied())
+    fn first_reap(&self, retention: &RetentionRecord) -> Option<(ClockMs, JobNumber)> {
+        let first = self.reaps.first().map(|(at, number)| (retention.shifted(at), number));
+        earlier(first, self.failed.first().copied())
     }
 
     /// The first deadline of a lease, delay, backoff or expiry, on the cluster clock.
@@ -179,8 +184,8 @@ impl Timers {
         self.wall.first().map(|first| first.0)
     }
 
-    pub(crate) fn next_reap(&self) -> Option<ClockMs> {
-        self.first_reap().map(|first| first.0)
+    pub(crate) fn next_reap(&self, retention: &RetentionRecord) -> Option<ClockMs> {
+        self.first_reap(retention).map(|first| first.0)
     }
 
     /// The failed jobs whose retention hasn't ended, the latest first.
@@ -190,12 +195,12 @@ impl Timers {
 
     /// The finished jobs, the latest first.
     pub(crate) fn ended(&self) -> impl Iterator<Item = JobNumber> {
-        let (mut others, mut failed) =
-            (self.reaps.descending().peekable(), self.failed.iter().rev().copied().peekable());
+        let failed = self.failed.iter().rev().copied().chain(self.dead_letters.latest());
+        let (mut others, mut failed) = (self.reaps.descending().peekable(), failed.peekable());
         let reaps = std::iter::from_fn(move || {
             if others.peek() > failed.peek() { others.next() } else { failed.next() }
         });
-        reaps.map(|reap| reap.1).chain(self.dead_letters.latest())
+        reaps.map(|reap| reap.1)
     }
 }
 

@@ -142,8 +142,8 @@ impl DeadLetters {
     }
 
     /// Returns the dead letters, newest first.
-    pub(crate) fn latest(&self) -> impl Iterator<Item = JobNumber> {
-        self.order.iter().rev().map(|letter| letter.1)
+    pub(crate) fn latest(&self) -> impl Iterator<Item = (ClockMs, JobNumber)> {
+        self.order.iter().rev().copied()
     }
 
     fn first_of_deleted_queue(&self) -> Option<JobNumber> {
@@ -223,7 +223,7 @@ impl State {
     pub(crate) fn has_reusable_id(&self, job: &Job) -> bool {
         let Phase::Ended(ending) = job.phase else { return false };
         ending.is_past_retention()
-            && ending.retained_until().after(self.limits.tombstone_ms()) <= self.clock
+            && self.id_deadline(ending) <= self.clock
             && !self.indexes.dependents.awaits(&job.id)
     }
 

@@ -457,7 +457,7 @@ impl State {
     }
 
     pub(crate) fn full(&self) -> Rejection {
-        let room_at = self.tombstones.first_until().unwrap_or(self.clock);
+        let room_at = self.tombstones.oldest().map_or(self.clock, |(until, _)| until);
         Rejection::Full {
             reason: "too many jobs have finished lately: every tombstone is taken".into(),
             retry_after_ms: room_at.0.saturating_sub(self.clock.0).max(1),

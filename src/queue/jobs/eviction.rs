@@ -12,7 +12,7 @@ use crate::{
 /// The result of an evicted job. Opaque to other crates.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetainedResult {
-    /// The end of the job's retention.
+    /// The end of the job's default retention.
     pub(crate) until: ClockMs,
     /// The result from `complete`, as JSON.
     pub(crate) result: Option<Bytes>,
@@ -43,10 +43,8 @@ impl State {
     }
 
     fn remove_early(&mut self, with_results: bool) -> bool {
-        // Clients may still read the results of jobs that have just ended. So these stay for 1/3600 of the retention, 1 s by
-        // default.
-        let retention_ms = self.limits.retention_ms;
-        let before = ClockMs(self.clock.0.saturating_add(retention_ms - retention_ms / 3_600));
+        // Clients may still read the results of jobs that have just ended. So these stay for 1/3600 of the default retention: 1 s.
+        let before = self.default_end_at_age(self.limits.retention_ms / 3_600);
         if let Some(number) = self.indexes.timers.first_to_leave(before) {
             if self.is_needed(number) {
                 self.retain_anew(number);
@@ -55,14 +53,26 @@ impl State {
             }
             return true;
         }
-        with_results && self.remove_remains(before)
+        with_results && self.remove_first_result(|until| until <= before)
+    }
+
+    /// The end of the default retention of a job that ended this long ago.
+    fn default_end_at_age(&self, age_ms: u64) -> ClockMs {
+        ClockMs(self.clock.after(self.limits.retention_ms).0.saturating_sub(age_ms))
+    }
+
+    /// How many of the results that are evicted first belong to jobs that ended at least this long ago. Counts up to `most`.
+    pub fn results_older_than(&self, age_ms: u64, most: u32) -> u32 {
+        let before = self.default_end_at_age(age_ms);
+        let old = self.remains.values().take_while(|result| result.until <= before);
+        (1..=most).zip(old).last().map_or(0, |(count, _)| count)
     }
 
     /// Keeps the result of a job that leaves before the end of its retention, under the job's tombstone.
     pub(crate) fn keep_remains(&mut self, number: JobNumber, tombstone: TombstoneNumber) {
         let job = self.job_numbered(number);
-        let until = job.retained_until().filter(|until| *until > self.clock);
-        if let Some(remains) = until.and_then(|until| RetainedResult::of(job, until)) {
+        if let Some(remains) = job.retained_until().and_then(|until| RetainedResult::of(job, until))
+        {
             self.enter_remains(tombstone, remains);
         }
     }
@@ -73,12 +83,28 @@ impl State {
         self.remains.insert(tombstone, remains);
     }
 
-    /// Removes the first result if its retention ends by this time. Returns `false` if there is none.
-    pub(crate) fn remove_remains(&mut self, before: ClockMs) -> bool {
-        let first = self.remains.get_min().filter(|first| first.1.until <= before);
+    /// When the retention of the first result ends.
+    pub(crate) fn next_result_end(&self) -> Option<ClockMs> {
+        self.remains.get_min().map(|first| self.retention.shifted(first.1.until))
+    }
+
+    /// Removes the first result if its retention has ended; otherwise returns `false`.
+    pub(crate) fn remove_due_result(&mut self) -> bool {
+        self.next_result_end().is_some_and(|end| end <= self.clock)
+            && self.remove_first_result(|_| true)
+    }
+
+    fn remove_first_result(&mut self, may_leave: impl FnOnce(ClockMs) -> bool) -> bool {
+        let first = self.remains.get_min().filter(|first| may_leave(first.1.until));
         let Some(number) = first.map(|first| first.0) else { return false };
-        let gone = self.remains.remove(&number);
-        self.indexes.size -= gone.iter().map(RetainedResult::weigh).sum();
+        self.remove_result(number);
         true
+    }
+
+    /// Removes the result that is kept under this tombstone, if any.
+    pub(crate) fn remove_result(&mut self, tombstone: TombstoneNumber) {
+        if let Some(removed) = self.remains.remove(&tombstone) {
+            self.indexes.size -= removed.weigh();
+        }
     }
 }

@@ -3,7 +3,7 @@
 
 use crate::{
     AttemptEnd, Change, ClockMs, JobNumber, Stamp, State, Tombstone, Version,
-    index::{id_index::JobOrTombstoneNumber, timers::TimerKind},
+    index::timers::TimerKind,
     model::job::{AttemptOutcome, EndState, Phase},
     queues::retry_policy::RetryDecision,
 };
@@ -46,9 +46,11 @@ impl State {
             || self.indexes.ready.reservations.ends_at().is_some_and(|end| end <= self.clock)
             || self.next_share_time().is_some_and(|at| at <= self.clock)
             || self.has_started_work()
-            || (self.can_add_tombstones() && timers.due_to_reap(self.clock).is_some())
+            || (self.can_add_tombstones()
+                && timers.due_to_reap(self.clock, &self.retention).is_some())
             || self.has_letter_to_drop()
-            || self.remains.get_min().is_some_and(|first| first.1.until <= self.clock)
+            || self.next_result_end().is_some_and(|end| end <= self.clock)
+            || (self.version >= Version::EIGHTH && self.due_tombstone().is_some())
             || self.next_forgotten().is_some_and(|due| due <= self.clock)
             || self.next_token_end().is_some_and(|end| end <= self.wall)
             || self.access.gossip_keys.next_at().is_some_and(|at| at <= self.clock)
@@ -65,11 +67,11 @@ impl State {
 
     /// Returns the time at which a tombstone can replace the next finished job.
     pub(crate) fn next_tombstone_at(&self) -> Option<ClockMs> {
-        let reap_at = self.indexes.timers.next_reap()?;
+        let reap_at = self.indexes.timers.next_reap(&self.retention)?;
         if self.can_add_tombstones() {
             return Some(reap_at);
         }
-        self.tombstones.first_until().map(|until| until.max(reap_at))
+        self.tombstones.oldest().map(|(until, _)| until.max(reap_at))
     }
 
     pub(crate) fn can_add_tombstones(&self) -> bool {
@@ -93,8 +95,8 @@ impl State {
             || self.indexes.ready.reservations.end_next(self.clock)
             // Before any job is replaced by a tombstone, because the state must still know how dependencies ended.
             || self.go_on(changes)
-            || self.remove_remains(self.clock)
-            || self.remove_oldest_tombstone()
+            || self.remove_due_result()
+            || self.remove_due_tombstone()
             || self.tombstone_next()
             || self.drop_dead_letter()
             || self.forget_operation()
@@ -184,7 +186,7 @@ impl State {
     /// The job's state doesn't change, so neither does the revision. `false` if there is no such job, or no capacity for
     /// a tombstone.
     fn tombstone_next(&mut self) -> bool {
-        let due = self.indexes.timers.due_to_reap(self.clock);
+        let due = self.indexes.timers.due_to_reap(self.clock, &self.retention);
         let Some(number) = due.filter(|_| self.can_add_tombstones()) else { return false };
         if self.becomes_dead_letter(self.job_numbered(number)) {
             self.keep_dead_letter(number);
@@ -214,16 +216,18 @@ impl State {
 
     /// Replaces a finished job with a tombstone.
     pub(crate) fn bury(&mut self, number: JobNumber) {
-        // The id of a job that leaves early stays reserved as long as that of any other job.
-        let retained_until = self.job_numbered(number).retained_until();
-        let retained_until = retained_until.filter(|_| self.version >= Version::FIFTH);
-        let from = self.clock.max(retained_until.unwrap_or_default());
-        let until = from.after(self.limits.tombstone_ms());
+        let Phase::Ended(ending) = self.job_numbered(number).phase else { return };
+        let (retained_until, tombstone_ms) = self.periods_of(ending);
+        let mut until = self.clock.after(tombstone_ms);
+        if self.version >= Version::FIFTH {
+            // The id of a job that leaves early stays reserved as long as that of any other job.
+            until = until.max(self.id_deadline(ending));
+            if retained_until > self.clock {
+                self.keep_remains(number, self.tombstones.next());
+            }
+        }
         let tombstone = Tombstone::of(self.job_numbered(number), until, self.version);
         let tombstone = tombstone.expect("only finished jobs leave the state");
-        if from > self.clock {
-            self.keep_remains(number, self.tombstones.next());
-        }
         self.remove_finished(number);
         self.enter_tombstone(&tombstone);
     }
@@ -231,7 +235,7 @@ impl State {
     /// Adds a tombstone after all others.
     pub(crate) fn enter_tombstone(&mut self, tombstone: &Tombstone) {
         let place = self.tombstones.push(tombstone);
-        self.indexes.inter(&tombstone.id, place);
+        self.indexes.places.insert_tombstone(&tombstone.id, place);
     }
 
     /// Removes a finished job from the state.
@@ -248,13 +252,13 @@ impl State {
         self.departed.0.push(job);
     }
 
-    /// Removes the oldest tombstone if its time is over; otherwise returns `false`.
-    fn remove_oldest_tombstone(&mut self) -> bool {
-        let is_due = self.tombstones.first_until().is_some_and(|until| until <= self.clock);
-        let Some((number, gone)) = is_due.then(|| self.tombstones.pop()).flatten() else {
-            return false;
-        };
-        self.indexes.places.remove(&gone.id, JobOrTombstoneNumber::Tombstone(number));
+    /// Removes a tombstone whose time is over. Returns `false` if there is none.
+    fn remove_due_tombstone(&mut self) -> bool {
+        let Some(number) = self.due_tombstone() else { return false };
+        let Some(gone) = self.tombstones.remove(number) else { return false };
+        self.indexes.places.remove_tombstone(&gone.id, number);
+        // The retention may have been extended since the job left.
+        self.remove_result(number);
         self.on_forgotten(&gone.id, gone.is_lost());
         true
     }

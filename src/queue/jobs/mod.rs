@@ -20,6 +20,7 @@ mod lost_dependencies;
 mod lost_payloads;
 mod mailbox;
 pub(crate) mod removed;
+pub(crate) mod retention;
 pub(crate) mod retry;
 pub(crate) mod retry_search;
 mod saves;

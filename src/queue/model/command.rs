@@ -648,6 +648,8 @@ pub enum Action {
     /// Creates a queue unless it exists, so that it can be paused before its first job. The next command that would have
     /// created the queue decides whether it is private.
     CreateProvisionalQueue(QueueName),
+    /// Sets how long finished jobs and their ids stay.
+    SetRetention(SetRetention),
 }
 
 /// Changes to all settings of a queue.
@@ -876,4 +878,13 @@ impl<T> Patch<T> {
             Self::Set(value) => *setting = Some(value),
         }
     }
+}
+
+/// Changes the retention, also of the finished jobs that are still in the state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct SetRetention {
+    /// How long a finished job stays, ms.
+    pub retention_ms: u64,
+    /// Whether existing ids stay no longer than that of a job that ends now. Otherwise they keep their deadlines.
+    pub shortens_ids: bool,
 }

@@ -147,7 +147,7 @@ pub(crate) enum WakeTime {
 pub(crate) struct JobEnd {
     pub(crate) how: EndState,
     pub(crate) at: WallMs,
-    /// The time at which a tombstone may replace the job. The bit [`PAST_RETENTION`] marks a dead letter that stays after
+    /// The end of the job's default retention. The bit [`PAST_RETENTION`] marks a dead letter that stays after
     /// that time.
     pub(crate) reap_at: ClockMs,
     /// See [`Phase::kept_delay`]; 0 if there is none, because an `Option` would make every job larger. A snapshot stores it

@@ -35,6 +35,10 @@ pub const LIMIT_MAX: u64 = (1 << 53) - 1;
 pub const DEAD_LETTERS_MAX: u64 = 1_000_000;
 /// The total size of the dead letters that stay after their retention, by default, bytes.
 pub const DEAD_LETTER_BYTES_MAX: u64 = 256 << 20;
+/// The shortest retention of finished jobs, ms (5 min): calls may be repeated for this long.
+pub const RETENTION_MS_MIN: u64 = 300_000;
+/// The longest retention, ms (90 days).
+pub const RETENTION_MS_MAX: u64 = 90 * 86_400_000;
 /// The highest rate of a queue, grants per second.
 pub const RATE_MAX: u32 = 1_000_000;
 /// The precision of the time when a worker was last seen, ms: not every heartbeat is recorded.
@@ -51,9 +55,9 @@ pub const ATTEMPTS_KEPT: usize = 32;
 /// The limits of a queue state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Limits {
-    /// How long a finished job stays before a tombstone replaces it, ms.
+    /// How long a finished job stays before a tombstone replaces it, ms, unless [`crate::Action::SetRetention`] changes that.
     pub retention_ms: u64,
-    /// A tombstone stays this long, ms, or as long as `retention_ms` if that is longer.
+    /// The shortest time that a tombstone stays, ms.
     pub tombstone_floor_ms: u64,
     /// The maximum number of tombstones, before the fifth version of the rules. At this number, adds are refused and finished
     /// jobs stay in the state until there is capacity: no tombstone is removed early.
@@ -76,7 +80,7 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             retention_ms: 3_600_000,
-            tombstone_floor_ms: 300_000,
+            tombstone_floor_ms: RETENTION_MS_MIN,
             tombstones_max: 5_000_000,
             steps_max: 600,
             memory_ms: 300_000,
@@ -88,8 +92,13 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// How long a tombstone stays, ms.
-    pub(crate) fn tombstone_ms(&self) -> u64 {
-        self.retention_ms.max(self.tombstone_floor_ms)
+    /// How long a tombstone stays after this retention, ms.
+    pub(crate) fn tombstone_ms(&self, retention_ms: u64) -> u64 {
+        retention_ms.min(self.retention_ms).max(self.tombstone_floor_ms)
+    }
+
+    /// How long after its end a job's id stays with this retention, ms.
+    pub fn id_retention_ms(&self, retention_ms: u64) -> u64 {
+        retention_ms.saturating_add(self.tombstone_ms(retention_ms))
     }
 }

@@ -208,6 +208,8 @@ pub enum CommandReply {
     },
     /// The reply to [`crate::Command::Announce`].
     Announced,
+    /// The reply to [`crate::Action::SetRetention`].
+    RetentionSet(CallEffect),
 }
 
 /// Whether this call or an earlier one had the effect.

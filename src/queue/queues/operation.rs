@@ -152,6 +152,7 @@ impl State {
             Action::DiscardJob(job) => self.discard_job(job),
             Action::DiscardJobs(discard) => self.discard_jobs(discard),
             Action::BoundDeadLetters(bound) => self.bound_dead_letters(bound),
+            Action::SetRetention(set) => self.set_retention(*set),
             Action::PlaceQueue { set, placement } => {
                 let configure = ConfigureQueue { placement: *placement, ..set.clone().into() };
                 self.set_queue(&configure, changes)
@@ -240,6 +241,7 @@ impl CommandReply {
             | Self::TakenOver(once)
             | Self::Discarded { once, .. }
             | Self::DeadLettersBound(once)
+            | Self::RetentionSet(once)
             | Self::OnJobs { once, .. }
             | Self::JobChanged(once)
             | Self::AccessChanged(once)

@@ -17,8 +17,8 @@ use std::{
 use crate::{
     AddedJob, Claim, CommandReply, ConditionState, Edit, EditedField, GroupName, Job, JobId,
     KEY_BYTES_MAX, MergedAdd, MergedId, Need, Needs, Notes, OperationRecord, QueueName,
-    QueueRecord, Recurrence, RetainedResult, RetryPolicy, SavedState, Schedule, ShareName, State,
-    TokenRecord, Version, WorkerRecord, WorkflowState,
+    QueueRecord, Recurrence, RetainedResult, RetentionRecord, RetryPolicy, SavedState, Schedule,
+    ShareName, State, TokenRecord, Version, WorkerRecord, WorkflowState,
     index::{indexes::Indexes, ready::ShareKey},
     jobs::shortage::SHORT_ERROR_BYTES,
     model::{
@@ -82,7 +82,12 @@ const LISTED: StateFootprint = size(36, 8);
 
 // The other records, without their texts.
 const ATTRIBUTES: StateFootprint = size(260, 69);
-const TOMBSTONE: StateFootprint = size(64, 59);
+pub(crate) const TOMBSTONE: StateFootprint = size(31, 59);
+pub(crate) const TOMBSTONE_BLOCK: StateFootprint = size(200, 0);
+/// A run may follow a gap in the numbers, which takes a record.
+pub(crate) const TOMBSTONE_RUN: StateFootprint = size(40, 16);
+/// With the most earlier periods.
+const RETENTION: StateFootprint = size(0, 300);
 const REMAINS: StateFootprint = size(170, 41);
 const LOST_DEPENDENCY: StateFootprint = size(80, 24);
 const QUEUE: StateFootprint = size(650, 174);
@@ -166,9 +171,7 @@ impl State {
 
     /// About the size of a snapshot in which only tombstones are left of all jobs, bytes. Costs O(1).
     pub fn drained_snapshot_bytes(&self) -> u64 {
-        let names = size(0, 64) * self.jobs.len() + self.tombstones.texts();
-        let tombstones = TOMBSTONE * (self.jobs.len() + self.tombstones.len()) + names;
-        tombstones.snapshot as u64
+        ((TOMBSTONE + size(0, 64)) * self.jobs.len() + self.tombstones.size()).snapshot as u64
     }
 
     /// An upper bound of the lanes and queues that a claim visits once, whatever its number of jobs. Costs O(1).
@@ -208,8 +211,8 @@ impl State {
             + size(self.attributes.size().memory, self.attributes.snapshot_bytes())
             // A snapshot has the needs with each job.
             + size(self.needs.size().memory, 0)
-            + TOMBSTONE * self.tombstones.len()
-            + self.tombstones.texts()
+            + self.tombstones.size()
+            + RETENTION * usize::from(self.retention != RetentionRecord::default())
             + ready.turns().size
             + RESERVATION * ready.reservations.by_queue().len()
             + AUDIT_RECORD * audit_records + RATE_CHANGE * self.rate_changes.len()

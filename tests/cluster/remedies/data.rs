@@ -142,6 +142,19 @@ pub(super) fn a_voter_without_memory_is_purged_or_removed() {
     }
 }
 
+pub(super) fn a_rate_beyond_the_memory_gets_a_shorter_retention() {
+    let mut closed = start(1);
+    closed.cluster.kill(0);
+    closed.cluster.environment.push(("QUEUE_MEMORY_MAX_BYTES".into(), (64 << 20).to_string()));
+    closed.boot(0);
+    closed.run(0, "queue retention 90d");
+    closed.run(0, "queue bench drain --jobs 3000 --batch 100 --consumers 2");
+    let [shorten] = closed.remedy(0, "memory_filling", "n1");
+    assert_eq!(shorten, "queue retention 1h");
+    closed.run(0, &shorten);
+    assert!(closed.problems(0).unwrap().iter().all(|problem| problem["code"] != "memory_filling"));
+}
+
 // Also: `add-voter` names a disk that is too small for the queue, and succeeds after a purge.
 pub(super) fn a_full_disk_is_purged() {
     if !Command::new("unshare").args(["-rm", "true"]).status().is_ok_and(|it| it.success()) {

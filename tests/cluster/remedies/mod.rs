@@ -34,6 +34,7 @@ remedies!(ProblemCode {
     ProblemCode::PayloadDamaged => data::damaged_payloads_are_replaced_or_discarded;
     ProblemCode::DiskShort => data::a_full_disk_is_purged;
     ProblemCode::MemoryShort => data::a_voter_without_memory_is_purged_or_removed;
+    ProblemCode::MemoryFilling => data::a_rate_beyond_the_memory_gets_a_shorter_retention;
     ProblemCode::AloneByMistake => voters::a_server_that_is_alone_adds_the_others;
     ProblemCode::NoVote => voters::a_removed_voter_is_added_again;
     ProblemCode::TokenExpiring => jobs::an_expiring_token_is_revoked;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use queue::{
     Action, Add, AddWithConditions, BulkAction, BulkCommand, Cancel, Command, ConfigureQueue,
     Delay, GroupName, JobNumber, JobState, NewJob, Patch, QueueName, QueuePattern,
-    QueuePrecondition, QueueRestriction, SetQueue,
+    QueuePrecondition, QueueRestriction, SetQueue, SetRetention,
 };
 
 use super::Generator;
@@ -20,8 +20,16 @@ impl Generator {
             0 => self.pause_early(commands),
             1 => self.retry_delayed(commands),
             2 => self.move_into_line(commands),
+            3 => self.change_retention(commands),
             _ => {}
         }
+    }
+
+    fn change_retention(&mut self, commands: &mut Vec<Command>) {
+        let tenths = [0, 1, 5, 10, 10, 20, 60][self.below(7) as usize];
+        let retention_ms = self.profile.limits.retention_ms * tenths / 10;
+        let set = SetRetention { retention_ms, shortens_ids: self.one_in(3) };
+        self.operate(commands, Action::SetRetention(set));
     }
 
     /// Makes queue `p` provisional, and then does what would have created it.

@@ -122,6 +122,7 @@ impl Model {
             | Action::DiscardJob(_)
             | Action::DiscardJobs(_)
             | Action::BoundDeadLetters(_)
+            | Action::SetRetention(_)
             | Action::PlaceQueue { .. }
             | Action::ConfigureQueue(_)
             | Action::PauseShare { .. }

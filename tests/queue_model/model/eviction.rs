@@ -11,10 +11,10 @@ impl Model {
     }
 
     pub(super) fn one_result_gone(&mut self, before: u64) -> bool {
-        let Some((until, at)) = self.next_result_gone().filter(|due| due.0 <= before) else {
+        let Some((_, at)) = self.next_result_gone().filter(|due| due.0 <= before) else {
             return false;
         };
-        if until > self.clock {
+        if self.next_result_due() > Some(self.clock) {
             self.encounter("result removed early");
         }
         let grave = &mut self.graves[at];

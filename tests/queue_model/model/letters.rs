@@ -71,10 +71,11 @@ impl Model {
 
     pub(super) fn lay_to_rest(&mut self, at: usize) {
         let job = self.jobs.remove(at);
-        let keeps = self.limits.retention_ms.max(self.limits.tombstone_floor_ms);
-        let leaves_early = self.version >= 5 && job.buried_from > self.clock;
-        let is_short = self.ignores(Rule::IdsStay) || !leaves_early;
-        let from = if is_short { self.clock } else { job.buried_from };
+        let leaves_early = self.version >= 5 && self.retained_until(&job) > self.clock;
+        let mut until = self.clock + self.tombstone_after(self.retention_of(&job));
+        if self.version >= 5 && !self.ignores(Rule::IdsStay) {
+            until = until.max(self.id_kept_until(&job));
+        }
         let has_then = job
             .attempts
             .last()
@@ -90,7 +91,8 @@ impl Model {
             held_to: job.held_to,
             state: job.phase,
             last: job.attempts.last().cloned(),
-            until: from + keeps,
+            until,
+            cutoff: None,
             result: job.result.filter(|_| is_kept),
             kept_until: is_kept.then_some(job.buried_from),
         });
@@ -99,10 +101,9 @@ impl Model {
 
     /// Whether another job may have its id.
     pub(super) fn is_outdated(&self, job: &Job) -> bool {
-        let keeps = self.limits.retention_ms.max(self.limits.tombstone_floor_ms);
         let waits_for_it =
             |other: &Job| other.phase == JobState::Blocked && other.unmet.contains(&job.new.id);
-        job.stays && job.buried_from + keeps <= self.clock && !self.jobs.iter().any(waits_for_it)
+        job.stays && self.id_kept_until(job) <= self.clock && !self.jobs.iter().any(waits_for_it)
     }
 
     pub(super) fn discard(&mut self, id: &JobId) -> Result<CommandReply, Rejection> {

@@ -50,6 +50,7 @@ impl Model {
             Action::DrainWorker { worker, is_draining } => self.drain(worker, *is_draining),
             Action::DiscardJob(job) => self.discard(job),
             Action::DiscardJobs(discard) => self.discard_some(discard),
+            Action::SetRetention(set) => self.set_retention(*set),
             Action::BoundDeadLetters(bound) => self.bound_letters(bound),
             Action::PlaceQueue { set, placement } => {
                 self.set_queue(&ConfigureQueue { placement: *placement, ..set.clone().into() })
@@ -124,6 +125,7 @@ fn again(reply: CommandReply) -> CommandReply {
         CommandReply::QueueDeleted(_) => CommandReply::QueueDeleted(once),
         CommandReply::DrainSet(_) => CommandReply::DrainSet(once),
         CommandReply::Discarded { count, .. } => CommandReply::Discarded { once, count },
+        CommandReply::RetentionSet(_) => CommandReply::RetentionSet(once),
         CommandReply::DeadLettersBound(_) => CommandReply::DeadLettersBound(once),
         CommandReply::OnJobs { count, next, stopped, .. } => {
             CommandReply::OnJobs { once, count, next, stopped }

@@ -52,7 +52,8 @@ impl Model {
             || self.one_share_time_over()
             || self.one_reservation_over()
             || self.one_thing_begun()
-            || self.one_result_gone(self.clock)
+            || (self.next_result_due().is_some_and(|at| at <= self.clock)
+                && self.one_result_gone(u64::MAX))
             || self.one_grave_gone()
             || self.one_burial()
             || self.one_letter_gone()
@@ -131,7 +132,7 @@ impl Model {
     fn next_tombstone_at(&self) -> Option<(u64, usize)> {
         let is_to_go = |job: &Job| job.phase.is_terminal() && !job.stays;
         let ended = self.jobs.iter().enumerate().filter(|(_, job)| is_to_go(job));
-        ended.map(|(at, job)| (job.buried_from, at)).min()
+        ended.map(|(at, job)| (self.retained_until(job), at)).min()
     }
 
     pub(super) fn graves_left(&self) -> bool {
@@ -265,14 +266,14 @@ impl Model {
     }
 
     fn one_grave_gone(&mut self) -> bool {
-        let is_due = self.graves.first().is_some_and(|grave| grave.until <= self.clock);
-        if is_due {
-            let grave = self.graves.remove(0);
-            if grave.is_lost() {
-                self.record_lost(&grave.new.id);
-            }
+        let Some(at) = self.due_grave() else { return false };
+        let grave = self.graves.remove(at);
+        self.encounter_if(at > 0, "id leaves before an older one");
+        self.encounter_if(grave.until > self.clock, "id forgotten early on request");
+        if grave.is_lost() {
+            self.record_lost(&grave.new.id);
         }
-        is_due
+        true
     }
 
     fn one_burial(&mut self) -> bool {
@@ -316,13 +317,14 @@ impl Model {
             .chain(self.keys.iter().map(|key| key.until));
         let of_memories = self.memories.iter().map(|memory| memory.until).chain(of_merged).min();
         let of_workers = self.next_worker_gone().map(|due| due.0);
-        let of_results = self.next_result_gone().map(|due| due.0);
+        let of_results = self.next_result_due();
         let has_passed = |at: Option<u64>| at.is_some_and(|at| at <= self.clock);
         let is_behind = by_wall.is_some_and(|at| at <= self.wall)
             || [of_jobs, of_windows, of_reservations, of_memories, of_workers, of_results]
                 .into_iter()
                 .any(has_passed)
             || has_passed(self.next_gossip_step())
+            || (self.version >= 8 && self.due_grave().is_some())
             || self.next_of_sessions_over().is_some()
             || self.dependent().is_some()
             || !self.rate_changes.is_empty()

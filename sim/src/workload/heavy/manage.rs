@@ -8,7 +8,7 @@ use quorate::{
         Action, AuditRecord, BulkAction, BulkCommand, ChangeJob, Conditions, CreateToken, Filter,
         JOBS_AT_ONCE, JobChange, JobId, JobNumber, JobState, MissedRunPolicy, OverlapPolicy,
         Permission, QueueName, Recurrence, ScheduleName, Scope, SecretHash, SetDeadLetterLimits,
-        SetQueue, SetSchedule, State, TokenName, WallMs,
+        SetQueue, SetRetention, SetSchedule, State, TokenName, WallMs,
     },
     wire::PAYLOAD_BYTES_MAX,
 };
@@ -160,6 +160,12 @@ impl Client {
                 let jobs_max = Some(self.rng.random_range(10_000..20_000));
                 let bounds = SetDeadLetterLimits { jobs_max, bytes_max: None };
                 self.try_to(Action::BoundDeadLetters(bounds)).await;
+                let retention_ms = self.rng.random_range(3_600_000..7_200_000);
+                self.try_to(Action::SetRetention(SetRetention {
+                    retention_ms,
+                    shortens_ids: false,
+                }))
+                .await;
             }
             2 => self.use_a_token().await,
             _ if self.handle.is_closed() => {

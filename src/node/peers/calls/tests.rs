@@ -180,6 +180,7 @@ fn outcome(result: Result<CommandReply, Rejection>) -> Outcome {
             | CommandReply::TakenOver(_)
             | CommandReply::Discarded { .. }
             | CommandReply::DeadLettersBound(_)
+            | CommandReply::RetentionSet(_)
             | CommandReply::OnJobs { .. }
             | CommandReply::JobChanged(_)
             | CommandReply::OnSchedule { .. }

@@ -3,6 +3,7 @@
 use super::{
     observations::{Observations, VoterStatus},
     problem::{MemoryShortage, Problem, ProblemCode, Severity},
+    retention::FORGET_IDS,
     text::{bytes, names, quoted, short, span},
     voters::stale_backup,
 };
@@ -66,7 +67,14 @@ fn disk(seen: &Observations, voter: &VoterStatus) -> Option<Problem> {
     } else {
         format!("{} has no room for more data", short(label))
     };
-    let remedy = if seen.leader.is_some() { shortage.remedy() } else { shortage.local_remedy() };
+    // The disk must hold three snapshots, in which an id takes twice its memory.
+    let remedy = match seen.dominant_id_bytes.map(|bytes| 6 * bytes) {
+        _ if seen.leader.is_none() => shortage.local_remedy(),
+        Some(bytes) if bytes > shortage.room.total_bytes / 3 => {
+            format!("{FORGET_IDS}, or enlarge the disk.")
+        }
+        _ => shortage.remedy(),
+    };
     Some(Problem::new(ProblemCode::DiskShort, severity, label, &headline, text, remedy))
 }
 
@@ -108,7 +116,12 @@ fn damaged_payloads(seen: &Observations) -> Option<Problem> {
 
 fn memory(seen: &Observations, voter: &VoterStatus) -> Option<Problem> {
     let is_only_voter = seen.voters.len() == 1;
-    let shortage = MemoryShortage::of_voter(&voter.label, voter.memory_lack?, is_only_voter);
+    let shortage = MemoryShortage::of_voter(
+        &voter.label,
+        voter.memory_lack?,
+        is_only_voter,
+        seen.dominant_id_bytes,
+    );
     let text = format!("{shortage}, so new jobs are refused.");
     let (code, severity) = (ProblemCode::MemoryShort, Severity::Critical);
     let headline = format!("{} is short of memory, so new jobs are refused", short(&voter.label));

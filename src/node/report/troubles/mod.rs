@@ -14,6 +14,7 @@ mod overview;
 mod problem;
 mod queue_settings;
 mod replicas;
+mod retention;
 mod start_times;
 pub(super) mod text;
 mod tokens;

@@ -2,7 +2,11 @@
 
 use raft::{Divergence, LookupStatus, Obstacle, Peer, Role};
 
-use super::{TokenExpiry, problem::DiskShortage};
+use super::{
+    TokenExpiry,
+    problem::DiskShortage,
+    retention::{self, IdGrowth},
+};
 use crate::{
     node::{
         health::{GossipMonitor, GossipProblems, LaggingVoter},
@@ -62,6 +66,10 @@ pub(super) struct Observations {
     pub(super) queues: Vec<(QueueName, QueueActivity)>,
     /// The failed jobs that are kept beyond the retention of finished jobs, and their limits.
     pub(super) dead_letters: Option<DeadLettersView>,
+    /// How fast the ids of finished jobs accumulate.
+    pub(super) id_growth: Option<IdGrowth>,
+    /// Their memory, bytes, if they take most of the state's.
+    pub(super) dominant_id_bytes: Option<u64>,
     /// The queues whose attempts keep failing.
     pub(super) failing: Vec<(QueueName, QueueAttemptFailureStreak)>,
     /// The queues whose workers lack a task.
@@ -179,6 +187,8 @@ impl Observations {
             changes: node.leader_changes.last(),
             queues: node.queues.work(),
             dead_letters: Some(dead_letters),
+            id_growth: IdGrowth::of(node, now),
+            dominant_id_bytes: retention::dominant_id_bytes(node),
             failing,
             missing_tasks,
             archive: node.archive.status(),

@@ -3,7 +3,7 @@
 use super::{
     gossip, machines,
     observations::Observations,
-    replicas,
+    replicas, retention,
     text::{bytes, compared_bytes, within},
     tokens, voters, work,
 };
@@ -81,6 +81,7 @@ codes! {
     ConnectionsFull "connections_full" "This server has as many connections as `max_connections` allows, so it refuses new ones.";
     PayloadDamaged "payload_damaged" "A job's payload is damaged on this server, and no voter that answers has a good copy.";
     VoterLagging "voter_lagging" "A voter is down, unreachable or behind.";
+    MemoryFilling "memory_filling" "At the current rate, the ids of finished jobs will fill a voter's memory. Or a retention above the default doesn't fit.";
     DiskSlow "disk_slow" "A voter's disk syncs the log slowly.";
     ClockOff "clock_off" "The wall clocks of the voters differ, or that of a worker is far off.";
     LeadersLost "leaders_lost" "The leader was lost more than twice in ten minutes.";
@@ -164,6 +165,7 @@ pub(super) fn in_order(mut troubles: Vec<Problem>, now: WallMs) -> Vec<Problem> 
 pub(super) fn troubles(seen: &Observations) -> Vec<Problem> {
     let mut troubles = work::troubles(seen);
     troubles.extend(tokens::troubles(seen));
+    troubles.extend(retention::troubles(seen));
     for problem in troubles.iter_mut().filter(|_| seen.leader.is_none()) {
         "This can only be fixed once there is a leader.".clone_into(&mut problem.mend);
     }
@@ -223,6 +225,8 @@ pub struct MemoryShortage {
     pub available_bytes: Option<u64>,
     /// Whether the voter is the only one.
     pub is_only_voter: bool,
+    /// Whether the ids of finished jobs are the main cause.
+    pub is_mostly_ids: bool,
 }
 
 impl std::fmt::Display for MemoryShortage {
@@ -238,15 +242,33 @@ impl std::fmt::Display for MemoryShortage {
 }
 
 impl MemoryShortage {
-    pub(super) fn of_voter(node: &str, lack: LowMemory, is_only_voter: bool) -> Self {
+    pub(super) fn of_voter(
+        node: &str,
+        lack: LowMemory,
+        is_only_voter: bool,
+        dominant_id_bytes: Option<u64>,
+    ) -> Self {
         let LowMemory { used_bytes, max_bytes, available_bytes, .. } = lack;
-        Self { node: node.to_owned(), used_bytes, max_bytes, available_bytes, is_only_voter }
+        let is_mostly_ids = available_bytes.is_none()
+            && dominant_id_bytes.is_some_and(|bytes| bytes > max_bytes / 8);
+        Self {
+            node: node.to_owned(),
+            used_bytes,
+            max_bytes,
+            available_bytes,
+            is_only_voter,
+            is_mostly_ids,
+        }
     }
 
     /// The ways to fix it, as a sentence.
     pub fn remedy(&self) -> String {
         let node = &self.node;
-        let purge = "Cancel waiting jobs for good (`queue purge QUEUE`)";
+        let purge = if self.is_mostly_ids {
+            retention::FORGET_IDS
+        } else {
+            "Cancel waiting jobs for good (`queue purge QUEUE`)"
+        };
         if self.is_only_voter {
             format!("{purge}, or give {node} more memory.")
         } else {
@@ -259,7 +281,7 @@ impl MemoryShortage {
     pub(in crate::node) fn of(node: &Node) -> Option<Self> {
         let (voter, lack) = node.health.short_of_memory().into_iter().next()?;
         let is_only_voter = node.shared.peers.me_and_voters().1.len() == 1;
-        Some(Self::of_voter(&voter.label, lack, is_only_voter))
+        Some(Self::of_voter(&voter.label, lack, is_only_voter, retention::dominant_id_bytes(node)))
     }
 }
 

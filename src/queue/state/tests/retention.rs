@@ -120,3 +120,120 @@ fn removed_job_is_reported_once_in_full_and_not_hashed() {
     assert_eq!((chain::hash_of(&unseen), &unseen), (chain::hash_of(&applied), &applied));
     assert!(bench.pass(1).departed.0.is_empty());
 }
+
+const MINUTE_MS: u64 = 60_000;
+
+fn newest() -> Fixture {
+    let mut bench = Fixture::new();
+    bench.run(Command::Switch(Version::EIGHTH)).unwrap();
+    bench
+}
+
+fn set_retention(bench: &mut Fixture, minutes: u64, shortens_ids: bool) -> bool {
+    let set = crate::SetRetention { retention_ms: minutes * MINUTE_MS, shortens_ids };
+    bench.state.set_retention(set).is_ok()
+}
+
+fn finish(bench: &mut Fixture, id: &str) {
+    bench.add(job(id)).unwrap();
+    let grant = bench.claim();
+    let holding = LeaseRef { job: grant.job, token: grant.token };
+    let complete = Complete { holding, result: Some("1".into()), then: Vec::new() };
+    bench.run(Command::Complete(complete)).unwrap();
+}
+
+fn evict(bench: &mut Fixture, with_results: bool) -> CommandReply {
+    bench.run(Command::MakeRoom(crate::EvictFinishedJobs { most: 600, with_results })).unwrap()
+}
+
+/// After how many minutes each id is forgotten.
+fn minutes_left<const N: usize>(bench: &mut Fixture, ids: [&str; N]) -> [u64; N] {
+    let mut minutes = [0; N];
+    for _ in 0..300 {
+        for (id, minutes) in ids.iter().zip(&mut minutes) {
+            *minutes += u64::from(bench.state.job(&id_of(id)).is_some());
+        }
+        bench.pass(MINUTE_MS);
+    }
+    minutes
+}
+
+#[test]
+fn shorter_retention_keeps_deadlines_of_existing_ids_unless_asked() {
+    for (shortens_ids, expected) in [(false, [118, 119, 9]), (true, [9, 9, 9])] {
+        let mut bench = newest();
+        finish(&mut bench, "evicted");
+        bench.pass(MINUTE_MS);
+        evict(&mut bench, false);
+        finish(&mut bench, "whole");
+        assert!(!set_retention(&mut bench, 4, shortens_ids));
+        assert!(set_retention(&mut bench, 5, shortens_ids));
+        bench.pass(1);
+        finish(&mut bench, "new");
+        bench.pass(MINUTE_MS);
+        assert_eq!(evict(&mut bench, true), CommandReply::RoomMade(5), "two jobs, three results");
+        assert_eq!(minutes_left(&mut bench, ["evicted", "whole", "new"]), expected);
+    }
+}
+
+#[test]
+fn longer_retention_extends_finished_jobs_and_their_ids() {
+    let mut bench = newest();
+    finish(&mut bench, "1");
+    set_retention(&mut bench, 180, false);
+    bench.pass(179 * MINUTE_MS);
+    assert!(matches!(bench.state.job(&id_of("1")), Some(JobOrTombstone::Job(_))));
+    assert_eq!(minutes_left(&mut bench, ["1"]), [61]);
+}
+
+#[test]
+fn many_changes_of_the_retention_shorten_no_id() {
+    let mut bench = newest();
+    for minutes in (100..140).rev() {
+        set_retention(&mut bench, minutes, false);
+        bench.pass(1);
+        finish(&mut bench, &minutes.to_string());
+    }
+    set_retention(&mut bench, 5, false);
+    let [first, last] = minutes_left(&mut bench, ["139", "100"]);
+    assert!(first == 199 && (160..199).contains(&last), "{first} {last}");
+}
+
+#[test]
+fn only_results_of_a_given_age_are_counted_for_eviction() {
+    let mut bench = newest();
+    for id in ["1", "2", "3"] {
+        finish(&mut bench, id);
+        bench.pass(MINUTE_MS / 2);
+    }
+    evict(&mut bench, false);
+    assert_eq!([1, 600].map(|most| bench.state.results_older_than(MINUTE_MS, most)), [1, 2]);
+}
+
+#[test]
+fn shortening_ids_is_not_postponed_by_a_repeat_but_undone_by_a_longer_retention() {
+    for (minutes, shortens_ids, expected) in [(5, true, 2), (60, false, 111)] {
+        let mut bench = newest();
+        finish(&mut bench, "1");
+        bench.pass(MINUTE_MS);
+        evict(&mut bench, true);
+        set_retention(&mut bench, 5, true);
+        assert!(!bench.state.retention().can_shorten);
+        bench.pass(8 * MINUTE_MS);
+        set_retention(&mut bench, minutes, shortens_ids);
+        assert_eq!(minutes_left(&mut bench, ["1"]), [expected]);
+    }
+}
+
+#[test]
+fn ids_of_discarded_jobs_can_be_shortened_again() {
+    let mut bench = newest();
+    set_retention(&mut bench, 5, true);
+    bench.add(job("1")).unwrap();
+    let grant = bench.claim();
+    bench.fail(&grant, Retry::Never).unwrap();
+    bench.act(Action::DiscardJob(id_of("1"))).unwrap();
+    assert!(bench.state.retention().can_shorten);
+    set_retention(&mut bench, 5, true);
+    assert_eq!(minutes_left(&mut bench, ["1"]), [10]);
+}
