@@ -61,6 +61,7 @@ pub(crate) use queues::Queue;
 pub(crate) use workers::Worker;
 
 /// The whole queue.
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(crate) struct Model {
     pub(crate) limits: Limits,
     pub(crate) rev: u64,

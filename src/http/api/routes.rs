@@ -153,7 +153,7 @@ const NAMES_QUERY: &[&str] = &["limit", "after", "consistency"];
 /// All routes, by their section in the documentation.
 pub(super) fn table() -> Vec<(&'static str, Vec<Route>)> {
     vec![
-        ("jobs", jobs()),
+        ("jobs", jobs().into_iter().chain(retention()).collect()),
         ("leases", leases()),
         ("steps", steps()),
         ("logs", output()),
@@ -213,17 +213,6 @@ fn jobs() -> Vec<Route> {
             .takes::<SetDeadLettersRequest>()
             .takes_idempotency_key()
             .returns::<DeadLettersResponse>(),
-        Route::new(Method::GET, "/retention", READ, retention::get)
-            .with_summary("Shows how long the cluster keeps finished jobs and their ids.")
-            .query::<ReadQuery>(&["consistency"])
-            .returns::<RetentionResponse>(),
-        Route::new(Method::PUT, "/retention", MANAGE, retention::set)
-            .audits(&["retention_ms", "shorten_ids"])
-            .fails(&[Code::IdConflict])
-            .with_summary("Sets how long the cluster keeps finished jobs and their ids.")
-            .takes::<SetRetentionRequest>()
-            .takes_idempotency_key()
-            .returns::<RetentionResponse>(),
         Route::new(Method::GET, "/work/list", READ, list::list)
             .with_summary("Lists the jobs that meet all conditions, oldest or newest first, page by page.")
             .query::<PageQuery>(&[FILTER_QUERY, &["limit", "after", "consistency", "order", "brief", "preview", "retrying"]].concat())
@@ -274,6 +263,22 @@ fn jobs() -> Vec<Route> {
             .of::<WorkerId>()
             .query::<ReadQuery>(&["consistency"])
             .returns::<ForNodeResponse>(),
+    ]
+}
+
+fn retention() -> Vec<Route> {
+    vec![
+        Route::new(Method::GET, "/retention", READ, retention::get)
+            .with_summary("Shows how long the cluster keeps finished jobs and their ids.")
+            .query::<ReadQuery>(&["consistency"])
+            .returns::<RetentionResponse>(),
+        Route::new(Method::PUT, "/retention", MANAGE, retention::set)
+            .audits(&["retention_ms", "shorten_ids"])
+            .fails(&[Code::IdConflict])
+            .with_summary("Sets how long the cluster keeps finished jobs and their ids.")
+            .takes::<SetRetentionRequest>()
+            .takes_idempotency_key()
+            .returns::<RetentionResponse>(),
     ]
 }
 

@@ -315,6 +315,8 @@ impl Model {
             (kept == 0 && !job.saved.is_empty(), "retry forgets all values"),
         ]);
         let kept = if self.follows(Rule::RetryKeepsEarlierValues) { kept } else { 0 };
+        // A purge ended the job while it still had these values.
+        self.clear(at);
         for item in self.jobs[at].saved.split_off(kept) {
             let item = match item {
                 Item::Wait(wait)
