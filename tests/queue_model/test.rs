@@ -77,7 +77,7 @@ const SEEDS_VARIABLE: &str = "QUORATE_MODEL_SEEDS";
 /// The released log versions, and the newest. Versions 2 and 3 were in no release.
 const VERSIONS: [u32; 6] = [1, 4, 5, 6, 7, 8];
 
-/// The seeds of a version's full run. Versions 4 and 5 have more rules that apply only rarely.
+/// The seeds of a version's full run. Versions 4, 5 and 8 have more rules that apply only rarely.
 fn seeds_of(version: u32) -> Range<u64> {
     let (first, count) = match version {
         1 => (0, SEEDS),
@@ -85,7 +85,7 @@ fn seeds_of(version: u32) -> Range<u64> {
         5 => (11_000, 3 * SEEDS),
         6 => (16_000, 4 * SEEDS / 5),
         7 => (21_000, 4 * SEEDS / 5),
-        8 => (26_000, SEEDS),
+        8 => (26_000, 7 * SEEDS / 5),
         _ => panic!("choose seeds for version {version}"),
     };
     first..first + count
