@@ -8,7 +8,11 @@ import { openedAtMs, type Action, type Form, type Progress } from "./action";
 
 export const VERBS = {
   retry: { tone: "primary", done: "retried", effect: "Retried jobs go back to their queue, with a fresh count of attempts." },
-  cancel: { tone: "danger", done: "cancelled", effect: "Running jobs are stopped. You can retry cancelled jobs until their retention ends." },
+  cancel: {
+    tone: "danger",
+    done: "cancelled",
+    effect: "Running jobs are stopped. You can retry cancelled jobs until their retention ends.",
+  },
   discard: { tone: "danger", done: "discarded", effect: "Discarded jobs are deleted. You can't undo this." },
 } as const;
 export type Verb = keyof typeof VERBS;
