@@ -269,7 +269,7 @@ impl Filter {
     }
 
     /// Whether a job matches all of the filter except the ids and the text.
-    fn matches_attributes(&self, job: &Job, state: &State) -> bool {
+    fn matches_attributes(&self, job: &Arc<Job>, state: &State) -> bool {
         let has_tag = |tag: &(String, String)| {
             job.tags().and_then(|tags| tags.get(&tag.0)).is_some_and(|value| value == tag.1)
         };
@@ -293,7 +293,7 @@ impl Filter {
                     .last()
                     .is_some_and(|attempt| attempt.worker.as_str() == worker.as_str())
             })
-            && self.matches_error(job)
+            && self.matches_error(job, state)
     }
 
     fn matches_times(&self, job: &Job) -> bool {
@@ -307,11 +307,11 @@ impl Filter {
             && self.ended_before.is_none_or(|before| ended_at().is_some_and(|at| at < before))
     }
 
-    fn matches_error(&self, job: &Job) -> bool {
+    fn matches_error(&self, job: &Arc<Job>, state: &State) -> bool {
         if self.error.is_none() && self.error_group.is_none() {
             return true;
         }
-        errors::failure_of(job).is_some_and(|error| {
+        errors::failure_of(&state.current(job)).is_some_and(|error| {
             self.error.as_ref().is_none_or(|text| contains(error.as_bytes(), text))
                 && self.error_group.is_none_or(|group| errors::group_of(&error) == group)
         })
