@@ -6,6 +6,8 @@ queue = quorate.Client()
 print(queue.add({"to": "a@example.org"}, queue="mail").result())
 """
 
+from ._child_batches import AsyncBatch
+from ._child_outcomes import AsyncChildren, Children
 from ._handles import AsyncAdded, AsyncClaimed
 from ._logs import JobIdFilter
 from ._outbox import OutboxId
@@ -13,9 +15,11 @@ from ._step_options import AsyncStepOptions, StepOptions
 from .aio import AsyncClient
 from .app import AddedTask, App, AsyncAddedTask, Task
 from .bulk import ErrorGroup, JobChanges, JobFilter
-from .client import Added, Claimed, Client
+from .children import Counts, JobDescription, Outcome
+from .client import Added, Batch, Claimed, Client
 from .errors import (
     ApiError,
+    ChildFailed,
     IdConflict,
     InvalidArgument,
     JobEnded,
@@ -48,19 +52,26 @@ __all__ = [
     "App",
     "AsyncAdded",
     "AsyncAddedTask",
+    "AsyncBatch",
+    "AsyncChildren",
     "AsyncClaimed",
     "AsyncClient",
     "AsyncStepOptions",
     "Attempt",
     "Backoff",
+    "Batch",
+    "ChildFailed",
+    "Children",
     "Claimed",
     "Client",
+    "Counts",
     "Dependency",
     "ErrorGroup",
     "IdConflict",
     "InvalidArgument",
     "Job",
     "JobChanges",
+    "JobDescription",
     "JobEnded",
     "JobFilter",
     "JobIdFilter",
@@ -69,6 +80,7 @@ __all__ = [
     "NotFound",
     "NotPermitted",
     "OutboxId",
+    "Outcome",
     "OutcomeUnknown",
     "Queue",
     "QueueFull",

@@ -14,8 +14,8 @@ from ._json import encoded
 from ._logs import log_for
 from .errors import ApiError, NotFound, OutcomeUnknown, Refuse, StaleToken, Suspended, TooLarge, Unreachable
 
-#: The codes with which a cluster refuses to store more.
-SHORTAGES = ("memory_full", "disk_full")
+#: The codes with which a cluster or a queue refuses to store more.
+NO_SPACE = ("memory_full", "disk_full", "queue_full")
 #: How a wait ends an attempt.
 WAITS = "was released to wait"
 #: The pause before a failed call is repeated, s.
@@ -43,7 +43,7 @@ class HeldJob(Protocol):
     def log(self, text: object) -> None:
         """Add a line to the job's output."""
 
-    async def release(self, delay: float = 0, *, reason: str | None = None) -> None:
+    async def release(self, delay: float = 0, *, reason: str | None = None, unstarted: bool = False) -> None:
         """Requeue the job."""
 
     @property
@@ -95,19 +95,19 @@ class FencedCalls:
             self._is_loss_deferred = self._in_flight > 0
             return self._is_loss_deferred or self.end is not None
 
-    async def read(self, query: str) -> dict[str, Any]:
-        """Return what the job has saved."""
-        return await self._call("GET", f"/work/saved/{quote(self._job.id, safe='')}?token={self._job.token}{query}", b"")
+    async def read(self, query: str, route: str = "saved") -> dict[str, Any]:
+        """Return what the job has saved, or its children."""
+        return await self._call("GET", f"/work/{route}/{quote(self._job.id, safe='')}?token={self._job.token}{query}", b"")
 
     async def write(self, path: str, fields: bytes, *, keep_lease: bool = False) -> dict[str, Any] | None:
-        """Save or wait. `fields` are members of a JSON object. Returns `None` in a shortage."""
+        """Save, wait or add children. `fields` are members of a JSON object. Returns `None` in a shortage."""
         body = self._head + fields + (b',"keep_lease":true}' if keep_lease else b"}")
         try:
             return await self._call("POST", path, body, keep_lease=keep_lease)
         except TooLarge as refusal:
             await self.fail(str(refusal))
         except ApiError as refusal:
-            if refusal.code not in SHORTAGES:
+            if refusal.code not in NO_SPACE:
                 raise
         return None
 
@@ -185,7 +185,7 @@ class FencedCalls:
                 raise
             except (Unreachable, OutcomeUnknown, ApiError) as error:
                 # A refused access token may be replaced in a moment.
-                if isinstance(error, ApiError) and (error.code in SHORTAGES or not (error.retryable or error.status == 401)):
+                if isinstance(error, ApiError) and (error.code in NO_SPACE or not (error.retryable or error.status == 401)):
                     raise
                 if is_last_try:
                     self._job.lost = "lost"

@@ -10,10 +10,13 @@ from concurrent.futures import Future
 from contextlib import contextmanager, nullcontext, suppress
 from contextvars import Context
 from datetime import datetime
-from functools import cached_property, partial
+from functools import cached_property, lru_cache, partial
 from types import TracebackType
 from typing import Any, NoReturn, ParamSpec, Protocol, Self, TypeVar, overload
 
+from . import _child_calls
+from ._child_items import ChildItems
+from ._child_outcomes import AsyncChildren
 from ._clock import monotonic
 from ._context import running_job
 from ._failure_hooks import HookThread
@@ -23,7 +26,7 @@ from ._ids import new_id
 from ._io import IOBackend
 from ._json import encoded
 from ._leases import Leases
-from ._logs import log_failure
+from ._logs import log, log_failure
 from ._options import checks_options, points_to, warn_ignored
 from ._results import with_note
 from ._saved_values import loaded, loaded_message
@@ -31,9 +34,11 @@ from ._servers import Settings
 from ._step_options import AsyncStepOptions
 from ._steps import Steps, check_name, is_suspension
 from ._threads import SerialThread
+from ._tracing import Tracer
 from ._workflow import Workflow
+from .children import DescribesJobs, JobDescription
 from .errors import JobEnded, QuorateError, Refuse, Retry, WaitTimedOut
-from .jobs import Dependency, Job, Seconds, as_pause, as_sent, has_succeeded, milliseconds, since_epoch
+from .jobs import Dependency, Job, Seconds, as_pause, as_sent, has_lost_result, has_succeeded, milliseconds, since_epoch
 from .saved import Message
 
 P = ParamSpec("P")
@@ -52,6 +57,7 @@ class ClientProtocol(Protocol):
 
     _servers: Settings
     _io: IOBackend
+    _tracers: dict[str, Tracer]
 
     async def call(self, method: str, path: str, body: Mapping[str, Any] | None = None) -> dict[str, Any]:
         """Make any call of the HTTP API."""
@@ -66,6 +72,8 @@ class ClientProtocol(Protocol):
         self, method: str, path: str, body: bytes, on_retry: Callable[[object], None]
     ) -> Awaitable[dict[str, Any]]: ...
 
+    def _send_children(self, method: str, path: str, body: bytes) -> Awaitable[dict[str, Any]]: ...
+
     def _complete(self, end: bytes) -> Awaitable[object]: ...
 
     async def _end(self, path: str, end: Mapping[str, Any]) -> dict[str, Any]: ...
@@ -75,6 +83,12 @@ def check_progress(progress: Any) -> None:
     """Raise `ValueError` or `TypeError` for what no server takes as progress."""
     if len(encoded(progress)) > _PROGRESS_MAX:
         raise ValueError("progress must be at most 256 KiB of JSON")
+
+
+@lru_cache(1000)
+def _warn_of_blocking(type: str) -> None:
+    advice = "use `job.call` or `job.gather` in a workflow, which frees the slot"
+    log.warning("`result()` in a job of type %s holds its slot, so workers can deadlock: %s", type, advice)
 
 
 points_to_handle = points_to(
@@ -91,6 +105,9 @@ points_to_handle = points_to(
 class AsyncAdded:
     """A job that was added."""
 
+    #: Whether its function declares `-> None`, so that no removal can lose its result.
+    _returns_none = False
+
     def __init__(self, client: ClientProtocol, id: str, *, is_duplicate: bool = False) -> None:
         self._client = client
         #: The job's id. After a merged add (`unique`), it is the id of the job that was there.
@@ -103,10 +120,15 @@ class AsyncAdded:
         return await self._client.wait(self.id, timeout)
 
     async def result(self, timeout: Seconds | None = None) -> Any:
-        """Return what the job produced. Raises `JobEnded` when it did not complete."""
+        """Return what the job produced. Raises `JobEnded` when it did not complete, and `LookupError` if it is removed."""
+        if (caller := running_job()) is not None and not caller.is_settled:
+            _warn_of_blocking(caller.type)
         job = await self.wait(timeout)
         if not has_succeeded(job):
             raise JobEnded(job)
+        if has_lost_result(job) and not self._returns_none:
+            limits = "the retention has ended (see `queue retention`), or a shortage of memory or disk has evicted it"
+            raise LookupError(f"job {self.id} completed, but its result is no longer stored: {limits}")
         return job.result
 
     def __repr__(self) -> str:
@@ -359,6 +381,44 @@ class AsyncClaimed:
             return Message(message["topic"], loaded_message(name, message, type))
 
         return self._use_workflow("receive").track(name, receive)
+
+    @overload
+    def call(self, name: str, task: DescribesJobs[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, T]: ...
+    @overload
+    def call(self, name: str, job: JobDescription[T], /) -> Coroutine[Any, Any, T]: ...
+    @overload
+    def call(self, name: str, job: Mapping[str, Any], /) -> Coroutine[Any, Any, Any]: ...
+    def call(self, name: str, task: Any, /, *args: Any, **kwargs: Any) -> Coroutine[Any, Any, Any]:
+        """Run a task or a job's description as a workflow's child, and return its result. Raises `ChildFailed`.
+
+        Until the child ends, the job is released. Later runs get the same outcome, whatever their arguments.
+        """
+        workflow = self._use_workflow("call")
+        if hasattr(task, "job"):
+            task = task.job(*args, **kwargs)
+        elif args or kwargs or not isinstance(task, Mapping):
+            raise TypeError(f"`job.call` takes a task with its arguments, or one job's description, got {task!r:.100}")
+        item = ChildItems([task], self._client._tracers.values(), has_digest=False)
+        return workflow.track(name, partial(_child_calls.call, workflow, name, item))
+
+    @overload
+    def gather(
+        self, name: str, jobs: Iterable[JobDescription[T]], timeout: Seconds | None = None, *, allow_failures: bool = False
+    ) -> Coroutine[Any, Any, AsyncChildren[T]]: ...
+    @overload
+    def gather(
+        self, name: str, jobs: Iterable[Mapping[str, Any]], timeout: Seconds | None = None, *, allow_failures: bool = False
+    ) -> Coroutine[Any, Any, AsyncChildren[Any]]: ...
+    def gather(
+        self, name: str, jobs: Iterable[Mapping[str, Any]], timeout: Seconds | None = None, *, allow_failures: bool = False
+    ) -> Coroutine[Any, Any, AsyncChildren[Any]]:
+        """Run `task.job(…)` descriptions as a workflow's children, and release the job until all of them have ended.
+
+        Raises `ChildFailed` unless `allow_failures` is set. After `timeout`, it cancels them and raises `WaitTimedOut`.
+        """
+        workflow, timeout_ms = self._use_workflow("gather"), None if timeout is None else milliseconds("timeout", timeout)
+        items = ChildItems(jobs, self._client._tracers.values())
+        return workflow.track(name, partial(_child_calls.gather, workflow, name, items, timeout_ms, allow_failures))
 
     def restart(self, state: Any = None) -> Coroutine[Any, Any, NoReturn]:
         """Start a workflow again without its steps and waits. `last_checkpoint` then returns `state`. Unread messages stay."""

@@ -16,7 +16,9 @@ from dataclasses import dataclass
 from importlib import import_module
 from math import inf
 from typing import Any, Unpack, cast
+from urllib.parse import parse_qs, unquote
 
+from ._child_items import PARENT_TAG
 from ._clock import monotonic
 from ._context import _current, running_job
 from ._failures import failure
@@ -24,6 +26,7 @@ from ._fenced_calls import WAITS
 from ._handles import AsyncAdded, AsyncClaimed, _without_payload, check_progress
 from ._hooks import has_django
 from ._ids import new_id
+from ._inline_children import BATCH_TYPE, InlineSet
 from ._inline_replay import ReplayCheck, ReplayError
 from ._inline_saves import InlineSaves
 from ._io import has_loop
@@ -37,7 +40,7 @@ from ._token import AccessToken
 from ._validation import RESULT_MAX, invalid, validated
 from .aio import AsyncClient
 from .client import Claimed
-from .errors import IdConflict, JobEnded, NotFound, QuorateError, TooLarge, WrongState
+from .errors import ChildFailed, IdConflict, JobEnded, NotFound, QuorateError, TooLarge, WrongState
 from .jobs import Job, JobOptions, Seconds, as_sent, milliseconds
 from .saved import Saved
 
@@ -95,7 +98,7 @@ class InlineClient(AsyncClient):
 
     async def _add(self, payload: Any, options: JobOptions) -> AsyncAdded:
         """Do a job, without pauses between its attempts. The outermost add raises the error of a last attempt."""
-        new = self._record([raw := _as_job(payload, options)])
+        new = self._record([raw := _as_job(as_sent(payload, options))])
         if new and self._runs:
             await self._start(new[0])
         return AsyncAdded(self, raw["work_id"], is_duplicate=not new)
@@ -118,10 +121,45 @@ class InlineClient(AsyncClient):
         self.added += new.values()
         return list(new.values())
 
+    async def _send_children(self, method: str, path: str, body: bytes) -> dict[str, Any]:
+        """Read a set or add a page. After the last page, run the children in their order."""
+        if method == "GET":
+            parent, _, query = path.removeprefix("/work/children/").partition("?")
+            if (found := self._saves_of(unquote(parent)).sets.get(parse_qs(query).get("name", ["items"])[0])) is None:
+                raise NotFound(404, {"error": f"job {unquote(parent)} has no children", "code": "not_found"})
+            return found.read(self._jobs)
+        page = json.loads(body)
+        parent, name, is_batch = page["work_id"], page.get("name", "items"), "token" not in page
+        if is_batch:
+            batch = {"work_id": parent, "work_type": BATCH_TYPE, "queue": page.get("queue", "default"), "payload": None}
+            self._record([_as_job(batch) | {"state": "scheduled"}])
+        saves = self._saves[parent]
+        is_new = name not in saves.sets
+        children = saves.sets.setdefault(name, InlineSet(page["total"], page.get("digest")))
+        jobs = [_as_job(it | {"tags": it.get("tags", {}) | {PARENT_TAG: parent}}) for it in children.new_items(page)]
+        children.ids += [it.id for it in self._record(jobs)]
+        if self._runs and len(children.ids) == children.total and (jobs or is_new):
+            if is_batch:
+                await self._start(self._jobs[parent])
+            else:
+                saves.signal(name, await self._run_children(children, *_chain_of_caller()) | {"digest": children.digest})
+        return {"total": children.total, "added": len(children.ids)}
+
+    async def _run_children(self, children: InlineSet, chain: _Chain, depth: int) -> dict[str, int]:
+        """Run a set's children, and return its counts."""
+        for child in children.ids:
+            await self._run(self._jobs[child], chain, depth, is_child=True)
+        return dict(children.read(self._jobs)["counts"])
+
+    async def _run_batch(self, raw: Mapping[str, Any], chain: _Chain, depth: int) -> Job:
+        counts = await self._run_children(self._saves[raw["work_id"]].sets["items"], chain, depth + 1)
+        if failed := counts["total"] - counts["completed"]:
+            return Job.of({**raw, "state": "failed", "error": f"{failed} of {counts['total']} children were unsuccessful"})
+        return Job.of({**raw, "state": "completed", "result": counts})
+
     async def _start(self, job: Job) -> None:
         """Run a new job, and the jobs that its end unblocks."""
-        parent = running_job()
-        chain, depth = (parent.chain, parent.depth + 1) if isinstance(parent, InlineJob) else (_Chain(), 0)
+        chain, depth = _chain_of_caller()
         if self._is_ready(job):
             await self._run(job, chain, depth)
         else:
@@ -138,7 +176,8 @@ class InlineClient(AsyncClient):
             "depends_min", inf
         )
 
-    async def _run(self, job: Job, chain: _Chain, depth: int) -> None:
+    async def _run(self, job: Job, chain: _Chain, depth: int, *, is_child: bool = False) -> None:
+        """Run a job. The failure of a child is left to its parent."""
         before = [self._jobs[it] for it in job.raw.get("depends_on", ())]
         raw = {**job.raw, "token": 0}
         raw["dependencies"] = [{"work_id": it.id, "state": it.state, "result": it.result} for it in before]
@@ -158,15 +197,17 @@ class InlineClient(AsyncClient):
         _change_recursion_limit(_FRAMES_PER_JOB)
         try:
             with _time_stopped():
-                self._jobs[job.id] = await self._try(raw, chain, depth)
+                self._jobs[job.id] = await (self._run_batch if job.type == BATCH_TYPE else self._try)(raw, chain, depth)
         except Exception as error:
             if isinstance(error, RecursionError) and depth > _DEPTH_MAX // 10:
                 chain.abort(endless)  # From Python 3.12, calls through C have a fixed limit.
             # An endless chain's traceback grows with each job, and formatting all of them would take seconds.
             text = f"{type(error).__name__}: {error}" if chain.is_endless else failure(error, str)["error"]
             self._jobs[job.id] = Job.of(raw | {"state": "failed", "error": text})
+            if is_child and not isinstance(error, ReplayError):
+                return
             # The outermost job's own error wins, unless it only results from a child's.
-            if chain.error is None or not (depth or chain.is_endless or isinstance(error, JobEnded)):
+            if chain.error is None or not (depth or chain.is_endless or isinstance(error, JobEnded | ChildFailed)):
                 chain.error = error
         finally:
             self._running.pop(job.id, None)
@@ -296,12 +337,18 @@ class InlineClient(AsyncClient):
         return context.run(function, Claimed(job))
 
 
-def _as_job(payload: Any, options: Mapping[str, Any]) -> dict[str, Any]:
+def _as_job(body: Mapping[str, Any]) -> dict[str, Any]:
     """Return a new job as a server stores it."""
     defaults = {"work_id": new_id(), "queue": "default", "work_type": "default", "priority": 50, "max_attempts": 3}
-    raw = defaults | validated(as_sent(payload, options))
+    raw = defaults | validated(body)
     state = "blocked" if raw.get("depends_on") else "scheduled" if raw.get("delay_ms") or "run_at_ms" in raw else "pending"
     return raw | {"state": state}
+
+
+def _chain_of_caller() -> tuple[_Chain, int]:
+    """Return the chain and the depth of a job that is added now."""
+    parent = running_job()
+    return (parent.chain, parent.depth + 1) if isinstance(parent, InlineJob) else (_Chain(), 0)
 
 
 def _content(raw: dict[str, Any]) -> dict[str, Any]:
@@ -393,7 +440,7 @@ class InlineJob(AsyncClaimed):
         if self.is_late:
             return
         client = cast(InlineClient, self._client)
-        new = client._record([_as_job(it.get("payload"), _without_payload(it)) for it in then])
+        new = client._record([_as_job(as_sent(it.get("payload"), _without_payload(it))) for it in then])
         self.end, self.is_settled = {"state": "completed", "result": json.loads(text)}, True
         for job in new:
             await client._start(job)
@@ -411,6 +458,8 @@ class InlineJob(AsyncClaimed):
     async def _send(self, method: str, path: str, body: bytes, _on_retry: object, /) -> dict[str, Any]:
         if self.is_late:
             raise TimeoutError(f"{self.type}: the time limit (`run_max`) was reached")
+        if path.startswith("/work/children"):
+            return await self._client._send_children(method, path, body)
         saves = cast(InlineClient, self._client)._saves[self.id]
         if method == "GET":
             return saves.read() | {"step_attempts": self._max_attempts or 3}

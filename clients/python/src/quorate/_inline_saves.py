@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from copy import deepcopy
 from typing import Any
 
+from ._inline_children import InlineSet
 from ._json import encoded
 from ._saved_values import dumped
 from ._steps import check_name
@@ -28,6 +29,8 @@ class InlineSaves:
         self._is_closed = False
         #: The keys of the messages that were sent.
         self.keys: set[str] = set()
+        #: Its child sets, by name.
+        self.sets: dict[str, InlineSet] = {}
         for topic, value in messages:
             self.send(topic, value, None)
 
@@ -80,7 +83,10 @@ class InlineSaves:
     def restart(self, state: Any) -> None:
         """Respond to `POST /work/restart`."""
         saved, self._is_closed = self._saved, False
-        unread = {name: it for name, it in saved["waits"].items() if ("wait", name) not in saved["order"]}
+        unread = {
+            name: it for name, it in saved["waits"].items() if not (("wait", name) in saved["order"] or name in self.sets)
+        }
+        self.sets = {}
         saved |= {"steps": {}, "errors": {}, "order": [], "waits": unread}
         saved |= {"checkpoint": state, "number": saved["number"] + 1, "restarts": saved["restarts"] + 1}
         self._sizes = {("wait", name): self._sizes["wait", name] for name in unread}

@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 import heapq
 from collections.abc import Callable, Coroutine, Iterator
+from contextlib import contextmanager
 from contextvars import Context, copy_context
 from typing import Any
 
 from ._context import _current
-from .errors import StepFailed, Suspended
+from .errors import StepFailed, Suspended, WaitTimedOut
 
 #: How many iterations of the event loop a function gets to react to an outcome. Each nested `gather` takes two.
 YIELDS = 32
@@ -28,6 +29,8 @@ class Call:
     #: Whether that error is unsaved, so that the backoff must pass in this process.
     is_unsaved = False
     is_running = False
+    #: Whether it is the wait of a `call` or `gather`.
+    is_set = False
     #: In an `async` function: what the caller awaits, and the task that produces the outcome.
     future: asyncio.Future[None] | None = None
     task: asyncio.Task[None] | None = None
@@ -36,6 +39,13 @@ class Call:
         self.kind, self.name = kind, name
         #: How many outcomes the function had got before this call.
         self.seen = seen
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether its outcome is a step's error, or a set's timeout or unsuccessful children."""
+        if self.position is None or not self.is_set:
+            return self.position is not None and bool(self.error)
+        return bool(self.value["status"] == "timed_out" or self.value["value"]["completed"] < self.value["value"]["total"])
 
     @property
     def is_cancelled(self) -> bool:
@@ -77,13 +87,13 @@ class History:
             self._turn = self._seen
 
     def forgettable(self, raised: list[str]) -> list[str]:
-        """Return the failed steps that `queue retry` may run again. `raised` are those whose errors ended the function."""
+        """Return the failed steps and sets that `queue retry` may repeat. The errors of `raised` ended the function."""
         # An earlier run got further than this one, perhaps because of an error.
         unreached = max(self._uncalled.values(), default=-1)
         retrying = {name for name, error in self._saved["errors"].items() if not error["final"]}
         if retrying.difference(it.name for it in self.calls if it.kind == "step"):
             unreached = len(self._saved["order"]) - 1  # Such a step has no position yet.
-        failed = [it for it in self.calls if it.error and it.position is not None and it.position > unreached]
+        failed = [it for it in self.calls if it.has_failed and it.position is not None and it.position > unreached]
         # A step that values have overtaken may have lost a race.
         return [
             it.name for it in failed if self._turn_at_call <= it.seen and (self._seen_at_call <= it.seen or it.name in raised)
@@ -91,7 +101,7 @@ class History:
 
 
 def failed_steps(error: BaseException | None) -> Iterator[str]:
-    """Name the steps whose `StepFailed` is an exception, a member of its group, or its cause."""
+    """Name the steps and sets whose error is an exception, a member of its group, or its cause."""
     left, visited = [error], set()
     while left:
         if (it := left.pop()) is not None and id(it) not in visited:
@@ -99,6 +109,8 @@ def failed_steps(error: BaseException | None) -> Iterator[str]:
             left += [it.__cause__ or it.__context__, *(it.exceptions if isinstance(it, BaseExceptionGroup) else ())]
             if isinstance(it, StepFailed):
                 yield it.step
+            elif isinstance(it, WaitTimedOut) and it._set:
+                yield it._set
 
 
 class Sequencer:
@@ -114,6 +126,8 @@ class Sequencer:
         self._outcomes: list[tuple[int, Call]] = []
         self._unstarted: list[tuple[Call, Callable[[], Coroutine[Any, Any, None]], Context]] = []
         self._yields_left = 0
+        #: How many branches are within `paused`, and whether no tick is scheduled because of them.
+        self._pauses, self._is_paused = 0, False
         #: How many outcomes were delivered, and the greatest of their positions.
         self._delivered, self._passed = 0, -1
         #: Whether the function may still be reacting to an outcome.
@@ -152,7 +166,23 @@ class Sequencer:
         if not self.is_busy:
             self._tick()
 
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        """Count a block as part of the function's reaction, although it awaits a request. So its duration changes no order."""
+        self._pauses += 1
+        self.advance()
+        try:
+            yield
+        finally:
+            self._pauses -= 1
+            if self._is_paused:
+                self._is_paused, self._yields_left = False, YIELDS
+                self._loop.call_soon(self._tick)
+
     def _tick(self) -> None:
+        if self._pauses:
+            self.is_busy = self._is_paused = True
+            return
         self._yields_left -= 1
         self.is_busy = (self._yields_left >= 0 and self._may_be_reacting()) or (self._deliver() and self._watches_reaction())
         if self.is_busy:

@@ -37,6 +37,11 @@ def cut(result: Any) -> str:
     return text + "… (the rest was too large for a result)"
 
 
+def is_cut(result: Any) -> bool:
+    """Return whether a worker has truncated a result."""
+    return isinstance(result, str) and _CUT.search(result[-60:]) is not None
+
+
 def with_note(progress: Any, attempt: int, note: dict[str, str]) -> dict[str, Any]:
     """Return a job's progress with the note that the result of this attempt was changed."""
     before = progress if isinstance(progress, dict) else {} if progress is None else {"progress": progress}
@@ -45,7 +50,7 @@ def with_note(progress: Any, attempt: int, note: dict[str, str]) -> dict[str, An
 
 def note_of(job: Job) -> dict[str, Any] | None:
     """Return what happened to the result of a job, in the field `change`; `None` if it is whole."""
-    if isinstance(job.result, str) and _CUT.search(job.result[-60:]):
+    if is_cut(job.result):
         return {"change": " was cut, because it was too large"}
     note = job.progress.get(_NOTE) if isinstance(job.progress, dict) else None
     return note if isinstance(note, dict) and note.get("attempt") == job.attempt else None

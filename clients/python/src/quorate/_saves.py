@@ -87,7 +87,7 @@ class Saves:
             del self.unsaved[key]
 
     async def _write(self, kind: Kind, name: str, text: bytes) -> dict[str, Any] | None:
-        self._announce()
+        self.announce()
         if kind == "step":
             response = await self._calls.write("/work/save", b'"step":%b,"value":%b' % (encoded(name), text))
             self.has_advanced |= response is not None
@@ -97,7 +97,8 @@ class Saves:
             self._note_shortage()
         return response
 
-    def _announce(self) -> None:
+    def announce(self) -> None:
+        """Tell the heartbeat process that this attempt may make progress, so that its loss may be free."""
         if not self._is_announced:
             self._is_announced = True
             self._job._announce_save()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from functools import partial
 from math import inf
@@ -19,6 +19,8 @@ from .errors import Refuse
 
 #: How long a release lets the function's other threads reach their next steps, s.
 _THREAD_DELAY = 0.02
+#: How a job is released while there is no space for its children.
+_NO_SPACE_RELEASE: dict[str, Any] = {"delay_ms": 5000, "reason": "its children's queue or the cluster is full"}
 
 
 class Scheduler:
@@ -114,9 +116,9 @@ class Scheduler:
             self._is_releasing = self._is_idle()
             return self._is_releasing
 
-    async def release(self, step: Call | None, *, at_once: bool = False) -> NoReturn:
-        """Release the job until a step's retry, or else for a drain."""
-        fields: dict[str, Any] = dict(self.share_pause)
+    async def release(self, step: Call | None, *, at_once: bool = False, **fields: Any) -> NoReturn:
+        """Release the job until a step's retry, or as `fields` say, or else for a drain."""
+        fields |= self.share_pause
         if step is not None and step.error:
             fields["reason"] = f"step {step.name} failed: {step.error['type']}: {step.error['message']}"
             fields["delay_ms"] = 0 if at_once else milliseconds_until(step.retry_at)
@@ -135,12 +137,8 @@ class Scheduler:
                 # An outcome that was saved meanwhile may cancel this wait, which must then not take a message.
                 if not self.is_caught_up():
                     continue
-                self._check()
-                if self.is_dropped(call):
+                if not self._is_wanted(call):
                     return
-                if len(waits := self._waits()) > 1:
-                    advice = "cancel the first wait, or use one `receive` with several topics and a `timeout`"
-                    raise Refuse(f"a job can't wait for {waits[0].name!r} and {waits[1].name!r} at once: {advice}")
                 may_release = is_saved and was_idle and self._begin_release()
                 call.value = (may_release and await self._release_to_wait(request)) or await self._saves.poll(request())
                 if call.value:
@@ -151,6 +149,47 @@ class Scheduler:
             is_short, now = may_release or not is_saved, monotonic()
             poll_at = min(now + SHORTAGE_DELAY, deadline if deadline > now else inf)
             await self._calls.until(partial(self._ends_pause, call, is_short), poll_at)
+
+    async def add_children(self, call: Call, total: int, send: Callable[[int, bool], Awaitable[int | None]]) -> bool:
+        """Add a set's children. Returns `False` if its call is dropped.
+
+        `send` takes an offset and whether to omit the items. It returns the next offset, or `None` if there is no space.
+        """
+        offset = 0
+        while True:
+            await self._calls.until(self.is_caught_up)
+            async with self._saves.lock:
+                if not self.is_caught_up():
+                    continue
+                if not self._is_wanted(call):
+                    return False
+                # The servers accept the unsaved outcomes of a job that has a set, so that it can free its slot.
+                if self._saves.is_behind and await send(offset, True) is not None:
+                    await self._saves.flush(at_once=True)
+                added = None if self._saves.is_behind else await send(offset, False)
+            if added == total:
+                return True
+            if added is None or self._job._is_draining:
+                await self._let_threads_run()
+                async with self._saves.lock:
+                    if not (self._saves.is_behind or self.is_dropped(call)) and self._begin_release():
+                        await self.release(None, **(_NO_SPACE_RELEASE if added is None else {}))
+            if added is None:
+                await self._calls.until(partial(self._ends_pause, call, self._saves.is_behind), monotonic() + SHORTAGE_DELAY)
+            else:
+                offset = added
+
+    def _is_wanted(self, wait: Call) -> bool:
+        """Return whether a wait isn't dropped. Raises `Refuse` if another wait is open, too."""
+        self._check()
+        if self.is_dropped(wait):
+            return False
+        if len(waits := self._waits()) > 1:
+            advice = "cancel the first wait, or use one `receive` with several topics and a `timeout`"
+            if any(it.is_set for it in waits):
+                advice = "run children in parallel with one `job.gather`, which also takes a `timeout`"
+            raise Refuse(f"a job can't wait for {waits[0].name!r} and {waits[1].name!r} at once: {advice}")
+        return True
 
     def _ends_pause(self, wait: Call, is_short: bool) -> bool:
         return self.is_dropped(wait) or (not is_short and self._is_idle())

@@ -18,10 +18,10 @@ def fits(text: object, size: int = TAG_BYTES_MAX) -> bool:
         return False
 
 
-def fit_trace_tags(tags: Mapping[str, Any], *, is_unique: bool) -> dict[str, Any]:
-    """Return tags without the trace tags for which a server would refuse the job."""
+def fit_trace_tags(tags: Mapping[str, Any], *, reserved: str | None) -> dict[str, Any]:
+    """Return tags without the trace tags for which a server would refuse the job. The server adds the tag `reserved`."""
     kept = {name: value for name, value in tags.items() if name not in TRACE_TAGS}
-    most = TAGS_MAX - (is_unique and "unique" not in kept)
+    most = TAGS_MAX - (reserved is not None and reserved not in kept)
     for name in TRACE_TAGS:
         if name in tags and len(kept) < most and fits(tags[name]):
             kept[name] = tags[name]

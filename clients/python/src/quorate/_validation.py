@@ -14,8 +14,8 @@ from .errors import InvalidArgument, TooLarge, with_option_names
 #: A test of a value, and what it requires.
 Rule = tuple[Callable[[Any], object], str]
 
-RESULT_MAX = 256 << 10
-_PAYLOAD_MAX, _KEY_MAX, _DELAY_MAX = 1 << 20, 4096, 100 * 365 * 86_400_000
+PAYLOAD_MAX, RESULT_MAX = 1 << 20, 256 << 10
+_KEY_MAX, _DELAY_MAX = 4096, 100 * 365 * 86_400_000
 
 
 def _name(longest: int, more: str = "") -> Rule:
@@ -83,7 +83,7 @@ def problem_of(field: str, value: Any) -> str | None:
 def validated(body: Mapping[str, Any]) -> dict[str, Any]:
     """Return a copy of the body of an add, as a server reads it. Raises the error that a server would return."""
     job: dict[str, Any] = json.loads(encoded(body))
-    if len(encoded(job["payload"])) > _PAYLOAD_MAX:
+    if len(encoded(job["payload"])) > PAYLOAD_MAX:
         raise TooLarge(413, {"error": "a payload must be at most 1 MiB of JSON", "code": "payload_too_large"})
     for field, value in (job | {f"backoff.{name}": it for name, it in job.get("backoff", {}).items()}).items():
         if field not in ("payload", "backoff") and (problem := problem_of(field, value)):

@@ -88,7 +88,7 @@ class Workflow(Steps):
 
     async def _begin(self) -> None:
         try:
-            self._saved = await self.saves.load()
+            saved = await self.saves.load()
         except ApiError as refusal:
             if not lacks_workflows(refusal):
                 raise
@@ -96,6 +96,11 @@ class Workflow(Steps):
             log_for(self._job).warning("job %s is released for %d s: %s", self._job.id, _UPGRADE_DELAY, why)
             await self._job.release(_UPGRADE_DELAY, reason=why)
             self.calls.suspend("was requeued")
+        if (delay_ms := saved.get("postpone_ms")) is not None:
+            why = "the cluster is short of space, and earlier jobs of this type wait for their children"
+            await self._job.release(delay_ms / 1000, reason=why, unstarted=True)
+            self.calls.suspend("was postponed")
+        self._saved = saved
         self.history, self._loaded_at = History(self._saved), monotonic()
         self.scheduler = Scheduler(self._job, self.calls, self.saves, self.history, self._check)
 
@@ -143,7 +148,7 @@ class Workflow(Steps):
         """Do nothing, because the function's end waits for the steps."""
 
     def as_failure(self, body: dict[str, Any]) -> dict[str, Any]:
-        """Return the body of `POST /work/fail` with the steps that `queue retry` runs again."""
+        """Return the body of `POST /work/fail` with the steps and sets that `queue retry` runs again."""
         if not self._saved or self._saved.get("read_only"):
             return body
         forget = self.history.forgettable(raised := list(failed_steps(self._raised)))
@@ -187,15 +192,19 @@ class Workflow(Steps):
         if mistake := self._awaits.error(is_ending=False):
             self._abort(mistake)
 
-    async def _outcome(self, kind: str, name: str, produce: Callable[[Call], Awaitable[None]]) -> Call:
+    async def outcome(self, kind: str, name: str, produce: Callable[[Call], Awaitable[None]], *, is_set: bool = False) -> Call:
         """Return a call with its saved outcome, or with the one that `produce` gives it."""
         self._admit(kind, name)
         try:
             self._use(kind, name)
+            if is_set:  # `forget` has one namespace for steps and sets.
+                self._use("step", name)
         except ValueError as mistake:
             self._abort(Refuse(str(mistake)))
         with self._lock:
-            if (call := self.history.call(kind, name)).position is None:
+            call = self.history.call(kind, name)
+            call.is_set = is_set
+            if call.position is None:
                 if call.error:
                     call.retry_at = self._loaded_at + call.error.get("retry_in_ms", 0) / 1000
                 self.scheduler.open[call] = None
@@ -241,7 +250,7 @@ class Workflow(Steps):
         if self._is_closed or not is_async:
             self._report_if_late(name)
         limit = max_attempts or self._saved["step_attempts"]
-        call = await self._outcome("step", name, partial(self._run_attempts, function, limit, result))
+        call = await self.outcome("step", name, partial(self._run_attempts, function, limit, result))
         if call.error:
             raise StepFailed(name, call.error["type"], call.error["message"])
         try:
@@ -332,7 +341,7 @@ class Workflow(Steps):
     async def wait(self, name: str, timeout_ms: int | None, **fields: Any) -> dict[str, Any]:
         """Return the `status` and `value` of a wait that is over. Until then, release the job whenever no step runs."""
         deadline = inf if timeout_ms is None else monotonic() + timeout_ms / 1000
-        over: dict[str, Any] = (await self._outcome("wait", name, partial(self.scheduler.wait, deadline, fields))).value
+        over: dict[str, Any] = (await self.outcome("wait", name, partial(self.scheduler.wait, deadline, fields))).value
         return over
 
     async def checkpoint(self, value: Any) -> None:  # noqa: ARG002

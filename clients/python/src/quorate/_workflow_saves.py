@@ -79,7 +79,7 @@ class WorkflowSaves(Saves):
                 await self.flush(at_once=True)
 
     async def _send(self, path: str, fields: bytes) -> dict[str, Any] | None:
-        self._announce()
+        self.announce()
         if (response := await self._calls.write(path, fields, keep_lease=path == "/work/wait")) is None:
             self._note_shortage()
         return response

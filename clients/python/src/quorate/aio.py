@@ -15,9 +15,11 @@ from urllib.parse import quote, urlsplit
 
 from ._add_order import earlier_adds, in_flight, wait_for_adds
 from ._batches import AsyncBatcher, Batcher, BlockingBatcher, ItemResult, as_item, bytes_max, send_bisecting
+from ._child_batches import AsyncBatch
+from ._child_items import ChildItems
 from ._clock import monotonic
 from ._context import running_job
-from ._fenced_calls import SHORTAGES
+from ._fenced_calls import NO_SPACE
 from ._handles import AsyncAdded, AsyncClaimed
 from ._ids import new_id
 from ._io import BlockingIO, EventLoopIO, IOBackend
@@ -47,7 +49,7 @@ from .errors import (
     needs_newer_log,
     with_option_names,
 )
-from .jobs import ENDED, Ability, Job, JobOptions, Seconds, as_sent, check_ability, milliseconds
+from .jobs import ENDED, Ability, Job, JobOptions, Seconds, as_sent, check_ability, has_lost_result, milliseconds
 from .queues import Queue, QueueSettings, as_settings, queue_path
 from .saved import Saved
 from .schedules import Schedule, ScheduleOptions, as_schedule, path
@@ -267,6 +269,22 @@ class AsyncClient:
                 await send()
         return added
 
+    async def start_batch(self, jobs: Iterable[Mapping[str, Any]], *, id: str | None = None) -> AsyncBatch:
+        """Add up to a million `task.job(…)` descriptions, or dicts with a `payload` and options, as the children of one job.
+
+        The same call with the same `id` continues an interrupted batch. Raises `IdConflict` if its items differ.
+        """
+        items = ChildItems(jobs, self._tracers.values())
+        await (batch := AsyncBatch(self, new_id() if id is None else id, items))._add(items)
+        return batch
+
+    def batch(self, id: str) -> AsyncBatch:
+        """Return the handle of a batch, without a request. Its results are plain JSON."""
+        return AsyncBatch(self, id)
+
+    async def _send_children(self, method: str, path: str, body: bytes) -> dict[str, Any]:
+        return await self._sessions.get().servers.call(method, path, body)
+
     async def get(self, id: str) -> Job | None:
         """Return a job as it stands; `None` when there is none of that id."""
         try:
@@ -282,9 +300,9 @@ class AsyncClient:
             waits = _WAIT_MAX if until is None else min(_WAIT_MAX, max(until - monotonic(), 0))
             raw = await self._request("GET", f"/work/get/{quote(id, safe='')}?wait_ms={round(waits * 1000)}", waits=waits)
             if raw["state"] in ENDED:
-                if raw.get("tombstone") and raw["state"] == "completed":
+                if has_lost_result(job := Job.of(raw)):
                     log.warning("job %s completed, but its result is no longer stored; see `queue retention`", id)
-                return Job.of(raw)
+                return job
             if (source := raw.get("dead_letter_of")) and not has_warned:
                 has_warned = True
                 message = "job %s failed in queue %s and moved to the dead-letter queue %s: still waiting for it to end there"
@@ -524,7 +542,7 @@ class AsyncClient:
         self, method: str, path: str, body: bytes, on_retry: Callable[[object], None]
     ) -> Awaitable[dict[str, Any]]:
         """Make a call for a job that resumes. A shortage raises at once, because it may only end when jobs finish."""
-        return self._sessions.get().servers.call(method, path, body, final=SHORTAGES, on_retry=on_retry)
+        return self._sessions.get().servers.call(method, path, body, final=NO_SPACE, on_retry=on_retry)
 
     async def _complete(self, end: bytes) -> None:
         for added in (await self._sessions.get().completes.put(end)).get("then", ()):

@@ -18,6 +18,7 @@ from inspect import Parameter
 from typing import Any, Generic, ParamSpec, Protocol, Self, TypeVar, Unpack, cast, overload
 
 from . import _testing
+from ._child_items import PARENT_TAG
 from ._context import _current, running_job
 from ._definitions import HookRegistry, ModuleLoad, is_same, name_of, variables_of_main
 from ._dependencies import REFERENCE, dependencies, filled, items_of, load, references, send_around
@@ -39,6 +40,7 @@ from ._tracing import Tracer, with_trace_tags
 from ._validation import problem_of
 from ._values import ValueCodec
 from .aio import AsyncClient
+from .children import JobDescription
 from .client import Added, Claimed, Client
 from .errors import Refuse
 from .jobs import Ability, Job, JobOptions, Seconds, check_ability, merged_options, milliseconds
@@ -67,7 +69,7 @@ class AddedTask(Added, Generic[R]):
 
     def __init__(self, added: AsyncAdded, values: ValueCodec) -> None:
         super().__init__(added)
-        self._values = values
+        self._values, added._returns_none = values, values.is_none
 
     @property
     def output(self) -> R:
@@ -84,7 +86,7 @@ class AsyncAddedTask(AsyncAdded, Generic[R]):
 
     def __init__(self, added: AsyncAdded, values: ValueCodec) -> None:
         super().__init__(added._client, added.id, is_duplicate=added.is_duplicate)
-        self._values = values
+        self._values, self._returns_none = values, values.is_none
 
     @property
     def output(self) -> R:
@@ -225,9 +227,11 @@ class Task(Generic[P, R, C]):
         """Add a call as a job, for asyncio."""
         return AsyncAddedTask(await self._app._add(self._app.async_client, self._job(args, kwargs)), self._values("return"))
 
-    def job(self, /, *args: P.args, **kwargs: P.kwargs) -> dict[str, Any]:
-        """Return a call as `Client.add` takes it, or `then` of `Claimed.complete`: the payload and the options."""
-        return self._app._tagged(self._job(args, kwargs))
+    def job(self, /, *args: P.args, **kwargs: P.kwargs) -> JobDescription[R]:
+        """Return a call's payload and options, for `job.gather`, `start_batch`, `Client.add` or `then` of `job.complete`."""
+        job: JobDescription[R] = JobDescription(self._app._tagged(self._job(args, kwargs)))
+        job._codec = self._values("return")
+        return job
 
     def _job(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
         options: dict[str, Any] = {name: it for name, it in self._options.items() if name in JobOptions.__annotations__}
@@ -341,7 +345,8 @@ class Task(Generic[P, R, C]):
     def _ran(self, value: Any) -> Any:
         """Return a function's result. Raises `Refuse` if a decorator has hidden a `yield`, and no line has run."""
         if inspect.isasyncgen(value) or (inspect.isgenerator(value) and value.gi_code.co_name != "<genexpr>"):
-            raise Refuse(f"{self.type} returned a generator and did no work, because its function has a `yield`; remove it")
+            advice = "remove it. To return `results()`, collect them in a list"
+            raise Refuse(f"{self.type} returned a generator and did no work, because its function has a `yield`; {advice}")
         return value
 
 
@@ -492,7 +497,7 @@ class App:
             return job
         tags, own = {name: value for hook in self._tags.all for name, value in hook().items()}, dict(job.get("tags") or {})
         if (parent := running_job()) is not None:
-            for name in ("unique", "schedule"):
+            for name in ("unique", "schedule", PARENT_TAG):
                 if tags.get(name) == parent.job.tags.get(name):
                     tags.pop(name, None)
         tags = with_trace_tags(tags, self._tracers.values())

@@ -10,6 +10,8 @@ from functools import cached_property, partial
 from types import TracebackType
 from typing import Any, Literal, NoReturn, ParamSpec, Self, TypeVar, Unpack, cast, overload
 
+from ._child_batches import AsyncBatch
+from ._child_outcomes import Children, blocking
 from ._context import _current
 from ._handles import AsyncAdded, AsyncClaimed, points_to_handle
 from ._io import in_a_loop, run
@@ -18,8 +20,8 @@ from ._step_options import StepOptions
 from ._tracing import Tracer
 from .aio import AsyncClient
 from .bulk import ErrorGroup, JobChanges, JobFilter
-from .errors import JobEnded
-from .jobs import Ability, Dependency, Job, JobOptions, Seconds, has_succeeded
+from .children import Counts, DescribesJobs, JobDescription
+from .jobs import Ability, Dependency, Job, JobOptions, Seconds
 from .queues import Queue, QueueSettings
 from .saved import Message, Saved
 from .schedules import Schedule, ScheduleOptions
@@ -44,14 +46,34 @@ class Added:
         return run(self._added.wait(timeout))
 
     def result(self, timeout: Seconds | None = None) -> Any:
-        """Return what the job produced. Raises `JobEnded` when it did not complete."""
-        job = self.wait(timeout)
-        if not has_succeeded(job):
-            raise JobEnded(job)
-        return job.result
+        """Return what the job produced. Raises `JobEnded` when it did not complete, and `LookupError` if it is removed."""
+        return run(self._added.result(timeout))
 
     def __repr__(self) -> str:
         return repr(self._added)
+
+
+class Batch(Added, Children[Any]):
+    """A job that ends when all its children have ended. It completes with its counts, or else it fails."""
+
+    _added: AsyncBatch
+
+    def __init__(self, batch: AsyncBatch) -> None:
+        Added.__init__(self, batch)
+        Children.__init__(self, batch)
+
+    @property
+    def output(self) -> Counts:
+        """The handle itself, but with the type of the result: `other.add(batch.output)` does what `other.add(batch)` does."""
+        return cast(Counts, self)
+
+    def result(self, timeout: Seconds | None = None) -> Counts:
+        """Return the counts once all children have completed. Raises `JobEnded` when the batch didn't complete."""
+        return run(self._added.result(timeout))
+
+    def results(self, timeout: Seconds | None = None) -> Iterator[Any]:
+        """Wait for the batch's end, then do what `Children.results` does. Raises `JobEnded` if it was cancelled."""
+        return blocking(self._added.results(timeout))
 
 
 class Claimed:
@@ -193,6 +215,36 @@ class Claimed:
         """
         return run(self._claimed.receive(name, topics, timeout, close=close, type=type))
 
+    @overload
+    def call(self, name: str, task: DescribesJobs[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T: ...
+    @overload
+    def call(self, name: str, job: JobDescription[T], /) -> T: ...
+    @overload
+    def call(self, name: str, job: Mapping[str, Any], /) -> Any: ...
+    def call(self, name: str, task: Any, /, *args: Any, **kwargs: Any) -> Any:
+        """Run a task or a job's description as a workflow's child, and return its result. Raises `ChildFailed`.
+
+        Until the child ends, the job is released. Later runs get the same outcome, whatever their arguments.
+        """
+        return run(self._claimed.call(name, task, *args, **kwargs))
+
+    @overload
+    def gather(
+        self, name: str, jobs: Iterable[JobDescription[T]], timeout: Seconds | None = None, *, allow_failures: bool = False
+    ) -> Children[T]: ...
+    @overload
+    def gather(
+        self, name: str, jobs: Iterable[Mapping[str, Any]], timeout: Seconds | None = None, *, allow_failures: bool = False
+    ) -> Children[Any]: ...
+    def gather(
+        self, name: str, jobs: Iterable[Mapping[str, Any]], timeout: Seconds | None = None, *, allow_failures: bool = False
+    ) -> Children[Any]:
+        """Run `task.job(…)` descriptions as a workflow's children, and release the job until all of them have ended.
+
+        Raises `ChildFailed` unless `allow_failures` is set. After `timeout`, it cancels them and raises `WaitTimedOut`.
+        """
+        return Children(run(self._claimed.gather(name, jobs, timeout, allow_failures=allow_failures)))
+
     def restart(self, state: Any = None) -> NoReturn:
         """Start a workflow again without its steps and waits. `last_checkpoint` then returns `state`. Unread messages stay."""
         run(self._claimed.restart(state))
@@ -281,6 +333,17 @@ class Client:
     def add_all(self, payloads: Iterable[Any], *, progress: bool = False, **options: Unpack[JobOptions]) -> list[Added]:
         """Add a job for each payload, with the same options, and show a bar if asked to. One that fails stops the rest."""
         return [Added(it) for it in run(self._client.add_all(payloads, progress=progress, **options))]
+
+    def start_batch(self, jobs: Iterable[Mapping[str, Any]], *, id: str | None = None) -> Batch:
+        """Add up to a million `task.job(…)` descriptions, or dicts with a `payload` and options, as the children of one job.
+
+        The same call with the same `id` continues an interrupted batch. Raises `IdConflict` if its items differ.
+        """
+        return Batch(run(self._client.start_batch(jobs, id=id)))
+
+    def batch(self, id: str) -> Batch:
+        """Return the handle of a batch, without a request. Its results are plain JSON."""
+        return Batch(self._client.batch(id))
 
     def get(self, id: str) -> Job | None:
         """Return a job as it stands; `None` when there is none of that id."""

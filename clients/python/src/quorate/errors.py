@@ -6,6 +6,7 @@ import re
 from typing import Any
 
 from ._options import checks_options
+from .children import Counts, Outcome
 from .jobs import Job, Seconds, as_pause, milliseconds
 
 
@@ -138,7 +139,10 @@ class JobEnded(QuorateError):
 
 
 class WaitTimedOut(QuorateError, TimeoutError):
-    """The signal of `wait_for` or the message of `receive` didn't come in time. Later attempts get the same timeout."""
+    """A `wait_for`, `receive` or `gather` didn't end in time. Later attempts get the same timeout."""
+
+    #: The name of a `gather`, which a retry of the job may repeat.
+    _set: str | None = None
 
 
 class Suspended(BaseException):
@@ -167,6 +171,25 @@ class StepFailed(Refuse):
 
     def __str__(self) -> str:
         return f"step {self.step} failed: {self.type}: {self.message}"
+
+
+class ChildFailed(StepFailed):
+    """A child has failed, was cancelled or has expired. `step` names the `call` or `gather`; `message` is the child's error."""
+
+    def __init__(self, step: str, counts: Counts, outcome: Outcome[Any] | None) -> None:
+        super().__init__(step, "ChildFailed", "" if outcome is None else outcome.error or "")
+        self.args = step, counts, outcome
+        #: How many children are in each state.
+        self.counts = counts
+        #: The first unsuccessful child; `None` if all of those are outside the access token's queues.
+        self.outcome = outcome
+
+    def __str__(self) -> str:
+        text = f"{self.counts.unsuccessful} of {self.counts.total} children of {self.step} were unsuccessful"
+        if self.outcome is None:
+            return f"{text}, outside the access token's queues"
+        what = "was cancelled" if self.outcome.state == "cancelled" else self.outcome.state
+        return f"{text}: child {self.outcome.id} {what}" + (f": {self.message}" if self.message else "")
 
 
 class Retry(Exception):

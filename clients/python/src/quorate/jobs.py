@@ -13,6 +13,7 @@ from ._options import check_options, warn_ignored
 from ._retry_for import retry_policy
 from ._tags import fit_trace_tags
 from ._unique import key_of
+from .children import Counts
 from .saved import SavedSummary
 
 #: A time span: seconds, or a `timedelta`.
@@ -73,8 +74,8 @@ class JobOptions(TypedDict, total=False):
     depends_on: Iterable[Any]
     #: What becomes of it when one of them does not.
     on_dependency_failure: Literal["fail", "run"]
-    #: Jobs of a group run one after the other.
-    group: str
+    #: Jobs of a group run one after the other. `None` clears a task's group.
+    group: str | None
     #: Keys and values to find it by.
     tags: Mapping[str, str]
     #: What a worker must have to get it: an amount, which no other job has meanwhile, or a kind.
@@ -200,7 +201,7 @@ def as_sent(payload: Any, options: Mapping[str, Any]) -> dict[str, Any]:
         del body["unique"]
         body.pop("on_duplicate", None)
     if "tags" in body and isinstance(body["tags"], Mapping):
-        body["tags"] = fit_trace_tags(body["tags"], is_unique="unique" in body)
+        body["tags"] = fit_trace_tags(body["tags"], reserved="unique" if "unique" in body else None)
     return body
 
 
@@ -257,6 +258,11 @@ class Job:
         return SavedSummary.of(self.raw["saved"]) if self.raw.get("saved") else None
 
     @property
+    def children(self) -> Counts | None:
+        """The counts of a batch, or of a workflow's latest `call` or `gather`. Only `get` and `wait` return them."""
+        return Counts.of(self.raw["children"]) if self.raw.get("children") else None
+
+    @property
     def has_ended(self) -> bool:
         """Whether it will not change any more, unless somebody retries it."""
         return self.state in ENDED
@@ -286,6 +292,11 @@ class Job:
 def has_succeeded(job: Job) -> bool:
     """Return whether a job's work was done. Deleting a moved dead letter also completes it, but without a result."""
     return job.state == "completed" and (job.dead_letter_of is None or job.result is not None)
+
+
+def has_lost_result(job: Job) -> bool:
+    """Return whether a completed job may have had a result that is no longer stored."""
+    return job.state == "completed" and bool(job.raw.get("tombstone")) and job.result is None
 
 
 @dataclass(frozen=True, slots=True)

@@ -54,12 +54,21 @@ class QuorateBackend:
 
     def enqueue(self, task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
         """Add a job, by default when the current transaction commits, and return its `TaskResult`."""
-        self.validate_task(task)
-        _check_arguments(task, args, kwargs)
-        job = as_job(task, args, kwargs, self._settings.options_for(task)) | {"id": new_id()}
+        job = self._job(task, args, kwargs) | {"id": new_id()}
         result = result_of(task, Job(job["id"], "pending", payload=job["payload"]))
         add_on_commit(get_app(self.alias), job, self._settings.database, lambda: announce("task_enqueued", result))
         return result
+
+    def describe(self, task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
+        """Return a call as a child's description, which is the same in every run."""
+        job = self._job(task, args, kwargs)
+        del job["payload"]["enqueued_at"]
+        return get_app(self.alias)._tagged(job)
+
+    def _job(self, task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
+        self.validate_task(task)
+        _check_arguments(task, args, kwargs)
+        return as_job(task, args, kwargs, self._settings.options_for(task))
 
     def get_result(self, result_id: str) -> Any:
         """Return a `TaskResult`. Raises `TaskResultDoesNotExist` if the job or its task is unknown."""

@@ -8,6 +8,7 @@ from importlib import import_module
 from typing import Any
 
 from .._options import points_to
+from ..children import JobDescription
 from ._settings import task_options
 
 _NAMES = {"django.tasks": "Task", "django_tasks": "BackportTask"}
@@ -38,6 +39,10 @@ def task_class(package: str) -> type:
             extra = {name: given.pop(name) for name in list(given) if name not in inherited}
             object.__setattr__(self, "job_options", task_options(extra, "@task") if extra else job_options or {})
             base.__init__(self, **given)
+
+        def job(self, /, *args: Any, **kwargs: Any) -> JobDescription[Any]:
+            """Return a call's payload and options, for `job.gather` or `start_batch`."""
+            return JobDescription(self.get_backend().describe(self, args, kwargs))
 
     Task.__qualname__ = _NAMES[package]
     return Task

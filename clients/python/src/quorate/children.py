@@ -1,0 +1,84 @@
+"""Child jobs as they are described, and as they have ended."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field, fields
+from typing import TYPE_CHECKING, Any, Generic, Literal, ParamSpec, Protocol, TypeVar, cast
+
+if TYPE_CHECKING:  # It imports the errors, which import this module.
+    from ._values import ValueCodec
+
+P = ParamSpec("P")
+R_co = TypeVar("R_co", covariant=True)
+
+ChildState = Literal["unfinished", "completed", "failed", "cancelled", "expired"]
+
+
+class JobDescription(dict[str, Any], Generic[R_co]):
+    """What `task.job(…)` returns: a job's `payload` and options. It also knows the type of the job's result."""
+
+    _codec: ValueCodec | None = None
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Let it cross to another process, as a plain `dict`."""
+        return dict, (dict(self),)
+
+
+class DescribesJobs(Protocol[P, R_co]):
+    """A task of an `App` or of Django."""
+
+    def job(self, /, *args: P.args, **kwargs: P.kwargs) -> JobDescription[R_co]:
+        """Describe a call."""
+
+
+@dataclass(frozen=True, slots=True)
+class Counts:
+    """How many children a `gather` or a batch has, and how many of the added children are in each state."""
+
+    total: int
+    added: int
+    unfinished: int
+    completed: int
+    failed: int
+    cancelled: int
+    expired: int
+
+    @property
+    def unsuccessful(self) -> int:
+        """How many children have failed, were cancelled or have expired."""
+        return self.failed + self.cancelled + self.expired
+
+    @classmethod
+    def of(cls, raw: Mapping[str, Any]) -> Counts:
+        """Read counts of the HTTP API."""
+        return cls(*(raw[it.name] for it in fields(cls)))
+
+
+@dataclass(frozen=True)
+class Outcome(Generic[R_co]):
+    """What has become of one child."""
+
+    #: The position of its item, from 0.
+    index: int
+    #: The child's id; `None` if a shortage has evicted this outcome.
+    id: str | None
+    state: ChildState
+    #: The first 256 bytes of its error.
+    error: str | None = None
+    #: The limit that has cost its result, if any.
+    omitted_reason: str | None = None
+    _result: Any = field(default=None, repr=False)
+    _codec: ValueCodec | None = field(default=None, repr=False, compare=False)
+
+    @property
+    def omitted(self) -> bool:
+        """Whether its result is missing because of a limit."""
+        return self.omitted_reason is not None
+
+    @property
+    def result(self) -> R_co:
+        """What the child returned; `None` unless it completed. Raises `LookupError` if the result is omitted."""
+        if self.omitted:
+            raise LookupError(f"the result of child {self.id or self.index} is omitted: {self.omitted_reason}")
+        return cast(R_co, self._result if self._codec is None else self._codec.load(self._result))
