@@ -2,13 +2,17 @@
 
 import { platform } from "#platform";
 
-import { JobEnded } from "./errors.js";
+import { JobEnded, QuorateError } from "./errors.js";
 import { redirectProperties } from "./foreign-members.js";
 import { hasSucceeded, type Job, type Json } from "./jobs.js";
-import { intactResult } from "./results.js";
+import { warnOnce, type WarningHandler } from "./logs.js";
+import { intactResult, resultRemoved } from "./results.js";
+
+const RESULT_IN_JOB = "`result()` inside a job occupies a worker slot while it waits, and deadlocks if all slots do; use `job.call` or `job.gather` in a workflow";
 
 /** What a job that was added needs of its client. */
-interface JobWaiter {
+export interface JobWaiter {
+  warn?: WarningHandler;
   wait: (id: string, options?: WaitOptions) => Promise<Job>;
 }
 
@@ -25,11 +29,18 @@ export class Added<Result = Json | undefined> {
     return this.#client.wait(this.id, options);
   }
 
-  /** What the job produced. Throws `JobEnded` when it did not complete. */
+  /** What the job produced. Throws `JobEnded` when it did not complete, and a `QuorateError` if the result is no longer stored. */
   async result(options?: WaitOptions): Promise<Result> {
+    if (platform.currentJob() !== undefined) warnOnce(RESULT_IN_JOB, this.#client.warn);
     const job = await this.wait(options);
     if (!hasSucceeded(job)) throw new JobEnded(job);
-    return job.result as Result;
+    // Unlike an archived job, a tombstone doesn't say whether there was a result.
+    if (job.raw["tombstone"] === true) throw new QuorateError(`${resultRemoved(job.id)}, or call \`wait()\` if you don't need the result`);
+    return this.resultOf(job) as Result;
+  }
+
+  protected resultOf(job: Job): unknown {
+    return job.result;
   }
 }
 
@@ -44,10 +55,8 @@ redirectProperties(Added.prototype, "job", {
 /** A call of a task that was added. */
 export class AddedTask<Result> extends Added<Result> {
   /** In a job's function it also throws `Refuse` for a result that was cut or changed. */
-  override async result(options?: WaitOptions): Promise<Result> {
-    const job = await this.wait(options);
-    if (!hasSucceeded(job)) throw new JobEnded(job);
-    return (platform.currentJob() === undefined ? job.result : intactResult(job)) as Result;
+  protected override resultOf(job: Job): unknown {
+    return platform.currentJob() === undefined ? job.result : intactResult(job);
   }
 }
 

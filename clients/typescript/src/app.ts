@@ -3,6 +3,7 @@
 import { platform } from "#platform";
 
 import { AddedTask, type Added } from "./added.js";
+import { withoutFalseGroup, type ChildJob, type TaskJobOptions } from "./child-items.js";
 import { currentJob, type Claimed } from "./claimed.js";
 import { checkSettings, Client, CLIENT_OPTIONS, inlining, type ClientOptions } from "./client.js";
 import { requeueUnread, readWhole, referencesIn, refuseReferences } from "./dependencies.js";
@@ -19,7 +20,7 @@ import type { CallOrigin } from "./platform/platform.js";
 import { retryFields } from "./retries.js";
 import { roundingOf } from "./rounded-integers.js";
 import type { ScheduleOptions } from "./schedules.js";
-import { ordinaryTags, TAGS_MAX } from "./tags.js";
+import { ordinaryTags, PARENT_TAG, TAGS_MAX } from "./tags.js";
 import { setSchedules, type TaskSchedule } from "./task-schedules.js";
 import type { Tracer } from "./tracer.js";
 import { problemOf } from "./validation.js";
@@ -57,8 +58,8 @@ export interface Task<Input, Output> {
   addInTransaction: (database: DatabaseClient, input: Input, options?: Omit<JobOptions, "type">) => Promise<string>;
   /** A call as JSON text, for your own `INSERT` into the outbox's column `job`. */
   outboxJson: (input: Input, options?: Omit<JobOptions, "type">) => string;
-  /** A call as one of the jobs that `Client.addBatch` or `Claimed.complete` adds. */
-  job: (input: Input, options?: Omit<JobOptions, "type">) => { payload: Input } & JobOptions;
+  /** A call as one of the jobs that `Client.addBatch`, `Client.startBatch`, `Claimed.gather` or `Claimed.complete` adds. */
+  job: (input: Input, options?: TaskJobOptions) => { payload: Input } & ChildJob<Output>;
 }
 
 /** The options of a worker for all tasks. */
@@ -143,12 +144,12 @@ export class App {
     const withoutLimit = { ...common };
     delete withoutLimit.maxAttempts;
     delete withoutLimit.retryForMs;
-    const jobWith = <Given>(input: Given, more: JobOptions, traced: object[], tagsMax: number): { payload: Given } & JobOptions => {
+    const jobWith = <Given>(input: Given, more: TaskJobOptions & Pick<JobOptions, "type">, traced: object[], tagsMax: number): { payload: Given } & JobOptions => {
       const change = input === undefined ? undefined : changeOf(input);
       if (change !== undefined) throw new TypeError(`${type}: input${change}, which JSON doesn't preserve. Pass plain JSON`);
       const tags = Object.assign({}, ...traced) as Record<string, string>;
-      // The servers set these two, and they describe only the job that has them.
-      for (const key of ["unique", "schedule"]) {
+      // The servers set these, and they describe only the job that has them.
+      for (const key of ["unique", "schedule", PARENT_TAG]) {
         if (key in tags && tags[key] === currentJob()?.job.tags[key]) Reflect.deleteProperty(tags, key);
       }
       Object.assign(tags, common.tags, more.tags);
@@ -158,13 +159,13 @@ export class App {
       const isMarked = input === undefined && isInputRead && ordinaryTags(tags).length < limit;
       if (isMarked) tags[NO_INPUT] = "undefined";
       // An option that is `undefined` isn't given, so the task's own holds.
-      const given = Object.fromEntries(Object.entries(more).filter(([, value]) => value !== undefined));
+      const given = Object.fromEntries(Object.entries<unknown>(more).filter(([, value]) => value !== undefined));
       const hasTags = Object.keys(tags).length > 0 || (more.tags ?? common.tags) !== undefined;
       if ((more.type ?? type) !== type || (given["payload"] ?? input) !== input) {
         warnOnce(`${type}.add ignores the options type and payload; the task's name and input set them`, onWarning);
       }
       const defaults = (more.maxAttempts ?? more.retryForMs) === undefined ? common : withoutLimit;
-      return { ...defaults, ...given, type, ...(hasTags && { tags }), payload: input };
+      return withoutFalseGroup({ ...defaults, ...given, type, ...(hasTags && { tags }), payload: input });
     };
     const times = { cron, timeZone, everyMs, missed, missedMax, overlap };
     // A schedule takes no key: it has `overlap`.
@@ -189,7 +190,7 @@ export class App {
     const outboxJson: Task<Input, Output>["outboxJson"] = (input, more) => jobJson(job(input, more), this.#tracer);
     const call = (input: Input, extra?: object): Promise<Output> => {
       if (extra?.constructor === Object) warnOnce(`calling the task ${type} runs it now, and ignores options; use ${ADD_USAGE}`, onWarning);
-      return InlineClient.callTask(type, input, (job) => run(input, job));
+      return InlineClient.callTask(type, input, (job) => run(input, job), (child, client) => this.#do(child, client));
     };
     redirectMethods(call, "task", FOREIGN_TASK_METHODS);
     return Object.assign(call, { type, add, job, addInTransaction, outboxJson });

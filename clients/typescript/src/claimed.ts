@@ -2,6 +2,8 @@
 
 import { platform } from "#platform";
 
+import type { ChildJob } from "./child-items.js";
+import type { Children } from "./children.js";
 import type { NextClaimOptions } from "./claims.js";
 import { ApiError, lacksWorkflows, needsNewerLog, QuorateError, Refuse, Retry, Suspended, WORKFLOWS_NEED, type PauseOptions } from "./errors.js";
 import { failureOf, type Failure } from "./failures.js";
@@ -19,9 +21,12 @@ import { bytesOf } from "./output-buffer.js";
 import { withNote } from "./results.js";
 import type { Message, Stored } from "./saved.js";
 import type { CallOptions } from "./servers.js";
-import { receiveRequest, signalRequest, sleepRequest, type ReceiveOptions, type StepOptions } from "./step-calls.js";
+import {
+  callRequest, gatherRequest, receiveRequest, signalRequest, sleepRequest, type ChildOptions, type GatherOptions, type ReceiveOptions, type StepOptions,
+} from "./step-calls.js";
 import { StepStore, type StepHost } from "./step-store.js";
 import { needsWorkflow, Steps } from "./steps.js";
+import { now } from "./stopwatch.js";
 import { tracedSend, type TracedClient } from "./tracer.js";
 import { Workflow, type ReplayCheck } from "./workflow.js";
 
@@ -29,6 +34,7 @@ import { Workflow, type ReplayCheck } from "./workflow.js";
 const PROGRESS_ACK_TIMEOUT = 30_000;
 /** How long a workflow's job is released if its cluster is too old, ms. */
 const UPGRADE_DELAY = 30_000;
+const POSTPONED = "the cluster is short of space, and earlier jobs of this type wait for their children";
 
 /** The clients that have warned that their cluster can't pause shares. */
 const warned = new WeakSet<ClaimingClient>();
@@ -208,6 +214,7 @@ export class Claimed {
       host.checkHeld();
       throw error;
     });
+    if (history.postponeMs !== undefined) await store.release(POSTPONED, now() + history.postponeMs, undefined, true);
     this.#steps = this.#workflow = new Workflow(host, store, history, this.#client.replayCheckOf?.(this.id));
     return this.#workflow.run(work);
   }
@@ -358,6 +365,29 @@ export class Claimed {
     name: string, topics: Topic | readonly Topic[], options: ReceiveOptions = {},
   ): Promise<Message<Pick<Topics, Topic>>> {
     return this.#resumable.wait(() => receiveRequest(name, topics, options)) as Promise<Message<Pick<Topics, Topic>>>;
+  }
+
+  /**
+   * Runs a task as a child job of this workflow, and returns its result as it is stored. Meanwhile the job is released as by `sleep`.
+   * Throws `ChildFailed` if the child doesn't complete. Like a step, it is replayed by its name, whatever the input.
+   */
+  call<Input, Result>(
+    name: string, task: { job: (input: Input) => ChildJob<Result> },
+    ...rest: undefined extends Input ? [input?: Input, options?: ChildOptions] : [input: Input, options?: ChildOptions]
+  ): Promise<Stored<Result>>;
+  /** Runs a job such as `{ type, payload, queue }` as a child, for example in another language. */
+  call<Result = Json>(name: string, job: ChildJob<Result> & { job?: never }, options?: ChildOptions): Promise<Stored<Result>>;
+  call(name: string, ...given: unknown[]): Promise<unknown> {
+    return this.#workflow?.children(() => callRequest(name, given, this.#client.tracer)) ?? Promise.reject(needsWorkflow("`call`"));
+  }
+
+  /**
+   * Runs up to 1,000,000 jobs as children of this workflow, and waits for all of them as `call` does. Every run must pass the same
+   * jobs, so compute their inputs in a step. Otherwise reading the outcomes throws.
+   */
+  gather<Result = Json>(name: string, jobs: Iterable<ChildJob<Result>>, options: GatherOptions = {}): Promise<Children<Stored<Result>>> {
+    const children = this.#workflow?.children(() => gatherRequest(name, jobs, options, this.#client.tracer));
+    return (children ?? Promise.reject(needsWorkflow("`gather`"))) as Promise<never>;
   }
 
   /** Starts a workflow again without its steps and waits, and throws `Suspended`. `lastCheckpoint` then returns `state`. Unread messages stay. */
@@ -541,7 +571,8 @@ redirectProperties(Claimed.prototype, "job", {
   updateProgress: "`job.progress(value)`",
   updateData: "`job.checkpoint(value)` and `job.lastCheckpoint()`",
   moveToDelayed: "`job.release(delayMs)`",
-  getChildrenValues: "`job.dependencies`, with the worker option `dependencies: true`",
+  getChildrenValues: "`job.dependencies`, with the worker option `dependencies: true`, or `job.gather(name, jobs)` in a workflow",
+  moveToWaitingChildren: "`job.gather(name, jobs)` in a workflow",
   retry: "`throw new Retry(reason, afterMs)`",
 });
 

@@ -6,6 +6,7 @@ import { AddWarnings } from "./add-warnings.js";
 import { Added, type WaitOptions } from "./added.js";
 import { Batcher } from "./batches.js";
 import { asChanges, type JobChanges } from "./changes.js";
+import type { ChildJob } from "./child-items.js";
 import { Claimed, currentJob } from "./claimed.js";
 import { asClaim, type ClaimOptions, type NextClaimOptions } from "./claims.js";
 import { ApiError, lacksWorkflows, WORKFLOWS_NEED, type ErrorBody } from "./errors.js";
@@ -16,7 +17,8 @@ import {
   newRunStates, RunState, runStateAt, setIfOpen, type HeartbeatCommand, type HeldLease, type LostLease, type SharedRunStates,
 } from "./heartbeat-messages.js";
 import { newId } from "./ids.js";
-import { asItems, asSent, hasEnded, idsOf, jobOf, type Job, type JobOptions, type NewJob, type RawJob } from "./jobs.js";
+import { Batch, startBatch, type BatchOptions } from "./job-batch.js";
+import { asItems, asSent, hasEnded, idsOf, jobOf, type Job, type JobOptions, type Json, type NewJob, type RawJob } from "./jobs.js";
 import { warnerOf, warnOnce, type ErrorHandler, type WarningHandler } from "./logs.js";
 import { LongPollLimiter } from "./long-polls.js";
 import { checkOptions, type OptionTypes } from "./option-names.js";
@@ -27,7 +29,8 @@ import { afterDependencies } from "./pending-adds.js";
 import type { HeartbeaterHandle } from "./platform/platform.js";
 import { Presence } from "./presence.js";
 import { asSettings, queueOf, queuePath, type Queue, type QueueSettings } from "./queues.js";
-import { savedOf, type Saved } from "./saved.js";
+import { resultRemoved } from "./results.js";
+import { savedOf, type Saved, type Stored } from "./saved.js";
 import { asSchedule, pathOf, scheduleOf, type RawSchedule, type Schedule, type ScheduleOptions } from "./schedules.js";
 import { masked } from "./secrets.js";
 import { ServerPool, type CallOptions } from "./servers.js";
@@ -213,6 +216,19 @@ export class Client {
     return (response["items"] as RawJob[]).map((added, index) => this.#added(items[index] as RawJob, added));
   }
 
+  /**
+   * Adds up to 1,000,000 jobs as a batch, which ends when they all have. Returns once they are added, and waits for free space
+   * meanwhile. Unlike `addBatch`, it isn't atomic: after an error or a crash, repeat it with the same `id`.
+   */
+  startBatch<Result = Json>(jobs: Iterable<ChildJob<Result>> | AsyncIterable<ChildJob<Result>>, options: BatchOptions = {}): Promise<Batch<Stored<Result>>> {
+    return startBatch(this, jobs, options);
+  }
+
+  /** The batch with this id. It sends no request. */
+  batch<Result = Json>(id: string): Batch<Stored<Result>> {
+    return new Batch(this, id);
+  }
+
   #added(body: RawJob, response: Record<string, unknown>): Added {
     this.#addWarnings.hint(response);
     if (response["duplicate"] === true && body["unique"] !== undefined) {
@@ -250,9 +266,7 @@ export class Client {
         this.#call("GET", `${jobPath("get", id)}?wait_ms=${waitsMs}`, undefined, { waitsMs, signal }),
       )) as RawJob;
       const job = jobOf(raw);
-      if (raw["tombstone"] === true && raw.state === "completed") {
-        this.warn(`job ${id} completed, but its result is no longer stored; see \`queue retention\``);
-      }
+      if (raw["tombstone"] === true && raw.state === "completed") this.warn(resultRemoved(id));
       if (hasEnded(raw.state)) return job;
       if (job.deadLetterOf !== undefined && !hasWarned) {
         hasWarned = true;

@@ -5,7 +5,7 @@ import type { Client } from "./client.js";
 import { ApiError, QuorateError, Refuse } from "./errors.js";
 import type { Job, Json, RawJob } from "./jobs.js";
 import { fieldsOf } from "./logs.js";
-import { intactResult } from "./results.js";
+import { intactResult, resultRemoved } from "./results.js";
 
 /** How many dependencies of a job are read at a time. */
 const READS_MAX = 16;
@@ -50,13 +50,18 @@ export async function releaseUnstarted(job: Claimed, delayMs: number, reason: st
   while (job.isHeld) await job.release(delayMs, options).catch(() => new Promise((resolve) => setTimeout(resolve, RETRY_DELAY)));
 }
 
-/** A job's dependencies, also with the results that the claim has left out. Reading one that was cut or changed throws `Refuse`. */
+/** A job's dependencies, also with the results that the claim has left out. Reading one that was cut, changed or lost throws `Refuse`. */
 export async function readWhole({ dependencies, job: { raw } }: Claimed, client: Client): Promise<Dependency[]> {
   const claimed = new Map((raw["dependencies"] as RawJob[]).map((other) => [other.work_id, other]));
   const read = async ({ id, state, result, omitted = false }: Dependency): Promise<Dependency> => {
     const mayDiffer = omitted || (state === "completed" && result !== undefined);
     const found = mayDiffer ? await client.get(id).catch(unlessForbidden) : undefined;
-    if (omitted && found?.result === undefined) return { id, state, omitted };
+    if (omitted && found?.result === undefined) {
+      // An archived job without a result has returned nothing.
+      if (found !== undefined && found.raw["tombstone"] !== true) return { id, state, omitted };
+      const error = found ? resultRemoved(id) : `the result of job ${id} is omitted: a claim has at most 1 MiB of results, and this access token can't read the job`;
+      return Object.defineProperty({ id, state, omitted }, "result", { get: () => { throw new Refuse(error); } });
+    }
     const job: Pick<Job, "id"> & Partial<Job> = { ...found, id, ...(result !== undefined && { result, raw: claimed.get(id) as RawJob }) };
     return mayDiffer ? { id, state, get result() { return intactResult(job) as Json; } } : { id, state };
   };

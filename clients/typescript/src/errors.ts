@@ -1,6 +1,6 @@
 // What a call fails with.
 
-import type { Job } from "./jobs.js";
+import type { ChildCounts, ChildOutcome, Job } from "./jobs.js";
 import { warnOnce } from "./logs.js";
 import { checkOptions } from "./option-names.js";
 import { checkedNumber, sharePauseOf } from "./options.js";
@@ -67,7 +67,12 @@ export function isShortage({ code }: ApiError): boolean {
   return code === "memory_full" || code === "disk_full";
 }
 
-/** The signal of `waitFor` or the message of `receive` didn't come in time. The timeout is saved, so later attempts get it too. */
+/** Whether a call was refused because the servers or a queue have no space. */
+export function isFull(error: ApiError): boolean {
+  return isShortage(error) || error.code === "queue_full";
+}
+
+/** A signal, a message or the end of child jobs didn't come in time. The timeout is saved, so later attempts get it too. */
 export class WaitTimedOut extends QuorateError {
   constructor(readonly signal: string, kind = "signal") {
     super(`timed out waiting for the ${kind} ${signal}`);
@@ -108,6 +113,19 @@ export class StepFailed extends Refuse {
   }
 }
 
+/** A child job didn't complete. `step` is the name of the `call` or `gather`, or the id of the batch. Uncaught, it fails the job. */
+export class ChildFailed extends StepFailed {
+  override name = "ChildFailed";
+
+  /** `outcome` is the first unsuccessful child. It is missing if those are all outside the queues of the access token. */
+  constructor(step: string, readonly counts: ChildCounts, readonly outcome?: ChildOutcome<unknown>) {
+    const states = (["failed", "cancelled", "expired", "unfinished"] as const).filter((state) => counts[state] > 0);
+    const summary = `${step}: of ${counts.total} child job${counts.total === 1 ? "" : "s"}, ${states.map((state) => `${counts[state]} ${state}`).join(", ")}`;
+    const first = outcome && `; job ${String(outcome.id)} (item ${outcome.index}) ${outcome.state}${outcome.error ? `: ${outcome.error}` : ""}`;
+    super(step, "ChildFailed", summary + (first ?? ", outside the queues of this access token"));
+  }
+}
+
 /** How a job that is requeued holds up the other jobs of its share. */
 export interface PauseOptions {
   /** No job of this job's share starts in its queue for that long: up to 24 hours. Nothing is paused with 0, or if the job has no share. */
@@ -131,6 +149,7 @@ export class Retry extends Error {
 }
 
 // Minifiers rename classes, and programs compare `error.name`.
-for (const [value, type] of Object.entries({ QuorateError, Unreachable, OutcomeUnknown, ApiError, JobEnded, Refuse, Retry, StepFailed, Suspended, WaitTimedOut })) {
+const CLASSES = { QuorateError, Unreachable, OutcomeUnknown, ApiError, ChildFailed, JobEnded, Refuse, Retry, StepFailed, Suspended, WaitTimedOut };
+for (const [value, type] of Object.entries(CLASSES)) {
   Object.defineProperty(type, "name", { value });
 }

@@ -1,6 +1,6 @@
 // What a job's record says of an error.
 
-import { Refuse, Retry, StepFailed, type PauseOptions } from "./errors.js";
+import { ChildFailed, Refuse, Retry, StepFailed, type PauseOptions } from "./errors.js";
 import { textOf } from "./json.js";
 
 /** How much of an error is reported, characters, and how much of that is one message. */
@@ -93,8 +93,8 @@ export function described(thrown: unknown): string {
 /** Such as `TypeError: x is not a function`. */
 function lineOf(error: unknown): string {
   if (!isError(error)) return textOf(error).slice(0, MESSAGE_MAX);
-  if (error instanceof StepFailed) return stepFailureText(error.step, error);
   const { message, errors } = error;
+  if (error instanceof StepFailed && !(error instanceof ChildFailed)) return stepFailureText(error.step, error);
   // What was wrapped says more than the line of an AggregateError, which is always the same.
   if (Array.isArray(errors) && errors.length > 0) return lineOf(errors[0]);
   return `${typeOf(error)}${message ? `: ${message.slice(0, MESSAGE_MAX)}` : ""}`;

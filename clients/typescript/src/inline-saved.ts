@@ -1,6 +1,7 @@
 // The server's side of steps, waits, signals and messages, for `App.inline`.
 
 import { ApiError, Refuse } from "./errors.js";
+import type { InlineSet } from "./inline-children.js";
 import { InlineRuns } from "./inline-runs.js";
 import type { Json } from "./json.js";
 import { checkedJson } from "./options.js";
@@ -44,6 +45,8 @@ export class InlineSaved {
   restarts = 0;
   /** How often a wait has released the workflow. */
   suspensions = 0;
+  /** The child sets of a workflow or a batch, by name. */
+  readonly sets = new Map<string, InlineSet>();
   readonly #job: { attempt: number; max_attempts: number };
   readonly #signals: Record<string, unknown>;
   readonly #replays: boolean;
@@ -107,7 +110,7 @@ export class InlineSaved {
   }
 
   #restart(state: Json): object {
-    for (const named of [this.#steps, this.#errors, this.#deadlines]) named.clear();
+    for (const named of [this.#steps, this.#errors, this.#deadlines, this.sets]) named.clear();
     for (const [name, { read }] of this.#waits) if (read) this.#waits.delete(name);
     [this.#checkpoint, this.#number, this.#bytes] = [state, this.#number + 1, bytesOf(state)];
     [this.#order, this.#isClosed, this.runs] = [[], false, new InlineRuns()];
@@ -137,7 +140,9 @@ export class InlineSaved {
       this.#job.attempt -= 1;
       return { status: "waiting" };
     }
+    const set = this.sets.get(name);
     if (topics) this.#receive(name, topics);
+    else if (set?.hasEnded) this.#signal(name, set.value as unknown as Json);
     else if (!this.#waits.has(name) && Object.hasOwn(this.#signals, name)) this.#signal(name, (this.#signals[name] ?? null) as Json);
     const known = this.#waits.get(name);
     if (known === undefined && workflow && keepsLease && now() < deadline) return { status: "waiting" };

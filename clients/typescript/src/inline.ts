@@ -8,10 +8,12 @@ import { Client } from "./client.js";
 import { ApiError, JobEnded, QuorateError } from "./errors.js";
 import { checkAddArguments } from "./foreign-members.js";
 import { RunState, setIfOpen, type HeartbeatCommand } from "./heartbeat-messages.js";
+import { newId } from "./ids.js";
+import { InlineSet, type Page } from "./inline-children.js";
 import { InlineSaved, type InlineInputs } from "./inline-saved.js";
 import { asItems, hasEnded, jobOf, type Job, type JobOptions, type NewJob, type RawJob, type State } from "./jobs.js";
 import type { WarningHandler } from "./logs.js";
-import { ordinaryTags } from "./tags.js";
+import { ordinaryTags, PARENT_TAG } from "./tags.js";
 import { tracedSend } from "./tracer.js";
 import { sortedJson } from "./unique.js";
 import { validate } from "./validation.js";
@@ -22,6 +24,7 @@ const DEPTH_MAX = 1000;
 const RUNS_MAX = 100_000;
 /** The most jobs that a server takes in one batch. */
 const BATCH_MAX = 1000;
+const BATCH_TYPE = "quorate.batch";
 const DEFAULTS = { queue: "default", work_type: "default", priority: 50, tags: {}, token: 0, max_attempts: 3 };
 
 /** The options of `App.inline`. */
@@ -60,6 +63,8 @@ export class InlineClient extends Client {
   /** The jobs that wait for dependencies, each with the depth of its add. */
   readonly #blocked = new Map<InlineJob, number>();
   readonly #saved = new Map<string, InlineSaved>();
+  /** The jobs of child sets. Their parents get their errors. */
+  readonly #children = new Set<RawJob | undefined>();
   readonly #inputs: InlineInputs;
   /** Whether workflows run again at each wait, and after their end. */
   #replays = true;
@@ -71,9 +76,11 @@ export class InlineClient extends Client {
     this.#inputs = inputs;
   }
 
-  /** Runs a task that is called as a function: once, and again after each restart. */
-  static async callTask<Result>(type: string, payload: unknown, work: (job: Claimed) => Result | Promise<Result>): Promise<Result> {
-    const client = new InlineClient(() => undefined);
+  /** Runs a task that is called as a function: once, and again after each restart. Of the jobs that it adds, only its children run. */
+  static async callTask<Result>(
+    type: string, payload: unknown, work: (job: Claimed) => Result | Promise<Result>, runChild: (job: Claimed, client: Client) => unknown,
+  ): Promise<Result> {
+    const client: InlineClient = new InlineClient((job) => (client.#children.has(client.#jobs.get(job.id)) ? runChild(job, client) : undefined));
     client.#replays = false;
     client.#jobs.set("called", { work_id: "called", state: "running", attempt: 1, max_attempts: 1 });
     for (let restarts = 0; restarts <= DEPTH_MAX; restarts += 1) {
@@ -112,10 +119,14 @@ export class InlineClient extends Client {
   }
 
   override call(_: string, path: string, given: Record<string, unknown> = {}): Promise<Record<string, unknown>> {
+    if (path === "/work/children") return this.#addChildren(copyOf(given) as unknown as Page);
     const body = path === "/work/heartbeat" ? ((given["items"] as Record<string, unknown>[])[0] ?? {}) : given;
-    const asked = decodeURIComponent(/^\/work\/(?:get|saved)\/([^?]*)/.exec(path)?.[1] ?? "");
+    const asked = decodeURIComponent(/^\/work\/(?:get|saved|children)\/([^?]*)/.exec(path)?.[1] ?? "");
     const job = this.#jobs.get((body["work_id"] as string | undefined) ?? asked);
-    if (job === undefined) {
+    const query = new URLSearchParams(path.split("?")[1]);
+    const set = path.startsWith("/work/children/") ? this.#saved.get(asked)?.sets.get(query.get("name") ?? "items") : null;
+    if (set) return Promise.resolve(copyOf(set.read(query)));
+    if (job === undefined || set === undefined) {
       return Promise.reject(new ApiError({ error: `${path}: no such job, or the call needs a server, which \`inline\` doesn't have`, code: "not_found" }));
     }
     const verb = /^\/work\/(saved?|wait|signal|send|restart)\b/.exec(path)?.[1];
@@ -161,6 +172,29 @@ export class InlineClient extends Client {
     const saved = this.#saved.get(job.work_id) ?? new InlineSaved(job, this.#inputs, this.#replays);
     this.#saved.set(job.work_id, saved);
     return saved;
+  }
+
+  /** Responds to a page. A workflow's children run once it is released, unless it was called directly. */
+  async #addChildren(page: Page): Promise<Record<string, unknown>> {
+    const { work_id: id, name, queue } = page;
+    if (name === undefined) this.#store([{ work_id: id, work_type: BATCH_TYPE, payload: null, ...(queue && { queue }) }]);
+    const parent = this.#jobs.get(id) as InlineJob;
+    const { sets } = this.#savedOf(parent);
+    const set = sets.get(name ?? "items") ?? new InlineSet(page);
+    sets.set(name ?? "items", set);
+    const items = set.missing(page, name !== undefined) as { tags?: object }[];
+    const { fresh } = this.#store(items.map((item) => ({ ...item, work_id: newId(), tags: { ...item.tags, [PARENT_TAG]: id } })));
+    for (const job of fresh) this.#children.add(job);
+    set.jobs.push(...fresh);
+    if (name === undefined || !this.#replays) await this.#runAll(fresh);
+    const { total, added, completed, failed } = set.value;
+    if (name === undefined) {
+      const error = `${failed} of ${total} children were unsuccessful: ${failed} failed`;
+      const end = completed === total ? { state: "completed", result: { ...set.value, digest: undefined } } : { state: "failed", error };
+      Object.assign(parent, set.hasEnded ? end : { state: "scheduled" });
+      if (this.#blocked.size > 0) await this.#runAll([]);
+    }
+    return { total, added };
   }
 
   /** Stores all jobs, or none if a server would refuse one. `fresh` has the new jobs, each after its dependencies. */
@@ -236,11 +270,14 @@ export class InlineClient extends Client {
       job.attempt += 1;
       const claimed = new Claimed(this, copyOf({ ...job, dependencies }));
       await claimed.do(() => this.#inTime(claimed, job)).catch((error: unknown) => {
-        if (job.state !== "failed") return;
+        if (job.state !== "failed" || this.#children.has(job)) return;
         // The outermost job's own error comes first, unless it only repeats a child's.
         if (depth === 0 && !(error instanceof JobEnded)) chain.errors.unshift(error);
         else chain.errors.push(error);
       });
+      const children = [...(this.#saved.get(job.work_id)?.sets.values() ?? [])].flatMap((set) => set.jobs as InlineJob[]);
+      const unstarted = children.filter(({ state }) => state === "pending");
+      if (unstarted.length > 0) await this.#runAll(unstarted);
     }
   }
 

@@ -91,6 +91,27 @@ export interface Attempt {
   reason?: string;
 }
 
+/** The state of a child job in its parent's records. */
+export type ChildState = "unfinished" | "completed" | "failed" | "cancelled" | "expired";
+
+/** How many children a `gather` or batch has in `total`, how many of those were `added`, and how many are in each state. */
+export type ChildCounts = Record<"total" | "added" | ChildState, number>;
+
+/** How a child job has ended. */
+export interface ChildOutcome<Result = Json> {
+  /** Its position in the input, from 0. */
+  index: number;
+  /** The job's id; `null` if a shortage has evicted the outcome. */
+  id: string | null;
+  state: ChildState;
+  /** `null` unless it has completed. Reading it throws if the result is `omitted`, or was truncated. */
+  readonly result: Result | null;
+  /** The first 256 bytes of its error. */
+  error: string | null;
+  /** Whether the servers no longer have its result. */
+  omitted: boolean;
+}
+
 /** A job as it stood when a server was asked. */
 export interface Job {
   id: string;
@@ -118,6 +139,8 @@ export interface Job {
   attempts?: Attempt[];
   /** Its steps, waits and last checkpoint, if it has any. Lists and claims don't return them. */
   saved?: SavedSummary;
+  /** The name and counts of its latest `call` or `gather`, or the counts of a batch. Only `get` and `wait` return them. */
+  children?: ChildCounts & { name: string };
   /** Everything that the server said, by the names of the HTTP API. */
   raw: RawJob;
 }

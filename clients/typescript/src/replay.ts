@@ -12,7 +12,7 @@ export interface WorkflowCall {
   resolve: (value: unknown) => void;
   reject: (error: unknown) => void;
   isAwaited: boolean;
-  /** Whether it is a step with a final error. */
+  /** Whether it is a step with a final error, or a child set that has timed out or has unsuccessful children. */
   hasFailed: boolean;
   /** The number of outcomes that were delivered before the call, and how many of them were errors or the ends of waits. */
   delivered: number;
@@ -50,6 +50,7 @@ export class Replay {
   /** The outcomes to deliver, earliest first. */
   readonly #ready: { call: WorkflowCall; position: number; outcome: () => unknown }[] = [];
   readonly #onCaughtUp: (() => void)[] = [];
+  readonly #reads = new Set<Promise<unknown>>();
   #latestReplayed = -1;
   #delivered = 0;
   #alarms = 0;
@@ -82,6 +83,13 @@ export class Replay {
     if (!this.#isYielding) this.#deliver();
   }
 
+  /** Delivers nothing during a read of saved data, so that its duration can't change the order of outcomes. */
+  during<Result>(read: Promise<Result>): Promise<Result> {
+    this.#reads.add(read);
+    this.#yield();
+    return read.finally(() => this.#reads.delete(read));
+  }
+
   /** Resolves when nothing is left to deliver, and the function has had a macrotask for its next calls. */
   caughtUp(): Promise<void> {
     return this.#isYielding ? new Promise((resolve) => this.#onCaughtUp.push(resolve)) : Promise.resolve();
@@ -92,7 +100,7 @@ export class Replay {
     this.#isStopped = true;
   }
 
-  /** The failed steps that an operator's retry may run again, because the function can't have acted on their failure. */
+  /** The failed steps and child sets that an operator's retry may run again, because the function can't have acted on their failure. */
   forgettable(raised: string[]): string[] {
     const last = this.calls.at(-1);
     const called = new Set(this.calls.map(keyOf));
@@ -116,6 +124,10 @@ export class Replay {
   }
 
   readonly #deliver = (): void => {
+    if (this.#reads.size > 0) {
+      void Promise.allSettled(this.#reads).then(() => { platform.soon(this.#deliver); });
+      return;
+    }
     this.#isYielding = false;
     const next = this.#isStopped ? undefined : this.#ready.shift();
     if (next === undefined) {

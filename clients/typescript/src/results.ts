@@ -15,6 +15,11 @@ export function withNote(progress: unknown, attempt: number, change: string): Re
   return { ...(isObject ? progress : { progress }), [NOTE]: { attempt, change } };
 }
 
+/** The message for a job of which only the tombstone is left. */
+export function resultRemoved(id: string): string {
+  return `job ${id} completed, but its result is no longer stored; see \`queue retention\``;
+}
+
 /** The result of a job, for another job. Throws `Refuse` if it was cut or changed. */
 export function intactResult({ id, result, progress, attempt, raw }: Pick<Job, "id"> & Partial<Job>): Json | undefined {
   const rounding = roundingOf(raw, "result");

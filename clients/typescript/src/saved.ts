@@ -75,6 +75,8 @@ export interface WorkflowHistory extends Saved {
   restarts: number;
   /** A step's default number of attempts. */
   stepAttempts: number;
+  /** If set, the job must not start yet: the cluster is short of space. */
+  postponeMs: number | undefined;
   /** The monotonic time from which `retry_in_ms` counts. */
   readAt: number;
 }
@@ -113,8 +115,9 @@ export function savedOf({ steps, waits, checkpoint, number, read_only: readOnly 
 
 /** Reads that response with the fields for workflows. */
 export function historyOf(raw: Record<string, unknown>, readAt: number): WorkflowHistory {
-  const { errors = {}, order = [], restarts = 0, step_attempts: stepAttempts } = raw;
-  return { ...savedOf(raw), errors: new Map(Object.entries(errors as Record<string, StepError>)), order, restarts, stepAttempts, readAt } as WorkflowHistory;
+  const { errors = {}, order = [], restarts = 0, step_attempts: stepAttempts, postpone_ms: postponeMs } = raw;
+  const errorMap = new Map(Object.entries(errors as Record<string, StepError>));
+  return { ...savedOf(raw), errors: errorMap, order, restarts, stepAttempts, postponeMs: postponeMs ?? undefined, readAt } as WorkflowHistory;
 }
 
 /** Reads the field `saved` of a job. */

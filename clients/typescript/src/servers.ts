@@ -5,7 +5,7 @@
 import { platform } from "#platform";
 
 import { Cancellation } from "./cancellation.js";
-import { ApiError, isShortage, OutcomeUnknown, QuorateError, Unreachable } from "./errors.js";
+import { ApiError, isFull, OutcomeUnknown, QuorateError, Unreachable } from "./errors.js";
 import { ASK_TIMEOUT, JOB_WRITE, LeaderSearch, roleOf, TIME_LEFT_MIN, WATCH_INTERVAL, type Role } from "./leader.js";
 import { checkedNumber } from "./options.js";
 import { isToken, pinIn, WrongServerError, NotSentError, type AccessSettings, type HttpResponse, type Resolver } from "./platform/platform.js";
@@ -49,7 +49,7 @@ export interface CallOptions {
   waitsMs?: number;
   /** Called once if the servers have failed for `patienceMs`, while the call is still retried. */
   onOutage?: ((error: Error) => void) | undefined;
-  /** Throws `memory_full` and `disk_full` at once, instead of retrying. */
+  /** Throws `queue_full`, `memory_full` and `disk_full` at once, instead of retrying. */
   throwsShortage?: boolean;
   /** Ends the call. */
   signal?: AbortSignal | undefined;
@@ -152,7 +152,7 @@ export class ServerPool {
         const error = new ApiError(parsed);
         // An earlier attempt may have been applied before the token was revoked.
         if (wasSent && error.code === "unauthorized") throw new ApiError({ ...parsed, applied: "unknown" });
-        if (!error.retryable || (throwsShortage && isShortage(error))) throw error;
+        if (!error.retryable || (throwsShortage && isFull(error))) throw error;
         last = error;
         wasSent ||= error.applied === "unknown";
         isUnavailable = SERVER_UNAVAILABLE.includes(error.code);

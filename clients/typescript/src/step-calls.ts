@@ -1,6 +1,8 @@
 // The arguments and results of steps and waits.
 
+import { ChildItems, withoutFalseGroup, type TaskJobOptions } from "./child-items.js";
 import { Refuse, WaitTimedOut } from "./errors.js";
+import type { NewJob } from "./jobs.js";
 import { isDate, type Json } from "./json.js";
 import { unknownOption } from "./option-names.js";
 import { msOf } from "./options.js";
@@ -8,6 +10,7 @@ import { roundingOf } from "./rounded-integers.js";
 import type { SavedWait } from "./saved.js";
 import { now } from "./stopwatch.js";
 import { isTextWithin } from "./tags.js";
+import type { Tracer } from "./tracer.js";
 
 const NAME_BYTES_MAX = 256;
 const TOPICS_MAX = 16;
@@ -34,7 +37,27 @@ export interface ReceiveOptions {
   signal?: AbortSignal | undefined;
 }
 
-/** A sleep, or a wait for a signal or a message. */
+/** The options of `Claimed.gather`. */
+export interface GatherOptions {
+  /** How long to wait before the children are cancelled and `WaitTimedOut` is thrown: for ever. */
+  timeoutMs?: number | undefined;
+  /** Whether to return also if some children didn't complete, instead of throwing `ChildFailed`: false. */
+  allowFailures?: boolean | undefined;
+}
+
+/** The options of `Claimed.call`: those of the child job, and the timeout of the wait. */
+export type ChildOptions = Omit<TaskJobOptions, "id" | "dependsOn"> & Pick<GatherOptions, "timeoutMs">;
+
+/** A `call` or a `gather`. */
+export interface SetRequest {
+  wait: WaitRequest;
+  items: ChildItems;
+  allowFailures?: boolean | undefined;
+  /** Whether the function gets the only child's result. */
+  isCall?: true;
+}
+
+/** A sleep, or a wait for a signal, a message or child jobs. */
 export interface WaitRequest {
   name: string;
   /** In the time of `now`. It may have passed: `due - Date.now()` is negative when the job resumes. */
@@ -76,6 +99,23 @@ export function receiveRequest(name: string, given: unknown, options: ReceiveOpt
   if (topics.length === 0 || topics.length > TOPICS_MAX) throw new TypeError(`the receive ${name} needs 1 to ${TOPICS_MAX} topics`);
   for (const topic of topics) checkName("topic", topic);
   return { ...signalRequest(name, { timeoutMs: options.timeoutMs }), topics, close: options.close === true, signal: options.signal };
+}
+
+export function gatherRequest(name: string, jobs: Iterable<NewJob>, options: GatherOptions, tracer: Tracer | undefined): SetRequest {
+  checkKeys("gather", options, ["timeoutMs", "allowFailures"]);
+  if (!(Symbol.iterator in Object(jobs))) throw new TypeError("gather needs a name and a list of jobs: `job.gather(name, [task.job(input), …])`");
+  const items = new ChildItems(tracer);
+  for (const job of jobs) items.add(job);
+  return { wait: signalRequest(name, { timeoutMs: options.timeoutMs }), items, allowFailures: options.allowFailures };
+}
+
+/** The arguments are a task, its input and options; or a job and options. */
+export function callRequest(name: string, [child, ...rest]: unknown[], tracer: Tracer | undefined): SetRequest {
+  const { job } = Object(child) as { job?: (input: unknown, options: TaskJobOptions) => NewJob };
+  if (job === undefined && typeof child !== "object") throw new TypeError("call needs a name and a task: `job.call(name, task, input)`");
+  const [{ timeoutMs, ...options }, items] = [(rest[job ? 1 : 0] ?? {}) as ChildOptions, new ChildItems(tracer, false)];
+  items.add(job ? job(rest[0], options) : withoutFalseGroup({ ...(child as NewJob), ...options }));
+  return { wait: signalRequest(name, { timeoutMs }), items, isCall: true };
 }
 
 /** Returns or throws what the function gets from a wait that has ended. */

@@ -2,9 +2,10 @@
 
 import { platform } from "#platform";
 
+import type { ChildItems } from "./child-items.js";
 import { ApiError } from "./errors.js";
 import type { WaitRequest, WaitState } from "./step-calls.js";
-import type { StepHost, StepStore } from "./step-store.js";
+import { RETRY_DELAY, type StepHost, type StepStore } from "./step-store.js";
 import { now } from "./stopwatch.js";
 
 /** How long a drain holds a step back while others run, ms: they may need its result. */
@@ -12,6 +13,8 @@ const DRAIN_TIMEOUT = 10_000;
 /** The pause between the calls of a wait that keeps its lease, ms. It is shortest around the deadline. */
 const POLL_INTERVAL_MIN = 20;
 const POLL_INTERVAL_MAX = 1000;
+/** How long a parent is released if there is no space for its children, ms. */
+const FULL_DELAY = 5000;
 
 /** A step that runs or is being saved. */
 export interface RunningStep {
@@ -137,6 +140,24 @@ export class StepScheduler {
       }
       return undefined;
     });
+  }
+
+  /** Adds the missing children of a set, unless the function ends first. If they don't fit, it releases the job: they may need its slot. */
+  async addChildren(name: string, items: ChildItems, exists: boolean): Promise<void> {
+    for (let [offset, isDone] = [exists ? undefined : 0, false]; !isDone && !this.hasEnded;) {
+      const isAccepted = await this.#whenQuiet(async (mayRelease) => {
+        const response = this.hasEnded ? undefined : await this.#store.addChildren(name, items, offset);
+        if (response instanceof ApiError) {
+          if (mayRelease) await this.#store.release(`no space for its children: ${response.message}`, now() + FULL_DELAY, this.#nextRetry()?.pauseShareMs);
+        } else if (response !== undefined) {
+          [offset, isDone] = [response.added, response.added >= response.total];
+          if (!isDone && mayRelease && this.#host.isDraining()) await this.#release();
+          return true;
+        }
+        return false;
+      });
+      if (!isAccepted) await this.until(() => this.hasEnded, RETRY_DELAY);
+    }
   }
 
   /** Waits until a retry is due or the function has ended. If nothing else runs, this or the open wait releases the job. */

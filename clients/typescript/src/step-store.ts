@@ -1,6 +1,7 @@
 // The calls that read and save one attempt's steps, through outages and shortages.
 
-import { ApiError, isShortage, OutcomeUnknown, Unreachable } from "./errors.js";
+import type { ChildItems, PageResponse } from "./child-items.js";
+import { ApiError, isFull, OutcomeUnknown, Unreachable } from "./errors.js";
 import { RESULT_MAX, type Json } from "./json.js";
 import { historyOf, type StepError, type WorkflowHistory } from "./saved.js";
 import type { WaitRequest, WaitState } from "./step-calls.js";
@@ -104,7 +105,8 @@ export class StepStore {
   }
 
   /** Returns a wait's state, or `undefined` if a shortage refuses it. Throws if the job is released to wait, until `wakeAt` at most. */
-  async wait({ deadline, ...request }: WaitRequest, keepsLease: boolean, wakeAt = Infinity): Promise<WaitState | undefined> {
+  async wait({ name, deadline, sleep, topics, close }: WaitRequest, keepsLease: boolean, wakeAt = Infinity): Promise<WaitState | undefined> {
+    const request = { name, sleep, topics, close };
     const body = { ...request, workflow: this.#workflow, timeout_ms: msUntil(deadline), wake_in_ms: msUntil(wakeAt), keep_lease: keepsLease || undefined };
     const post = (): Promise<Fields> => this.#post("wait", body);
     const state = await this.#write(keepsLease ? post : () => this.#host.suspendBy(post, ({ status }) => (this.hasReleasedToWait = status === "waiting")));
@@ -117,9 +119,26 @@ export class StepStore {
     return state as WaitState | undefined;
   }
 
+  /** Sends a page of a child set. Returns the error if a queue or the cluster is full, and `undefined` while something is unsaved. */
+  async addChildren(name: string, items: ChildItems, offset: number | undefined): Promise<PageResponse | ApiError | undefined> {
+    const send = (from?: number): Promise<Fields | ApiError> => this.#writeUnlessFull(() => items.send(from, (page) => this.#post("children", { name, ...page })));
+    if (this.hasUnsaved) {
+      // In a shortage, the server accepts the saves of a job that has an unread set.
+      await send();
+      await this.save(undefined, true);
+    }
+    return this.hasUnsaved ? undefined : ((await send(offset)) as PageResponse | ApiError);
+  }
+
+  /** Reads a page of the outcomes of a child set. */
+  readChildren(name: string, query: URLSearchParams): Promise<Fields> {
+    const { id, token, call } = this.#host;
+    return this.#retry(() => call("GET", `/work/children/${encodeURIComponent(id)}?name=${encodeURIComponent(name)}&token=${token}&${query.toString()}`));
+  }
+
   /** Releases the job until this time, and throws. */
-  async release(reason: string, until = 0, pauseShareMs?: number): Promise<void> {
-    const post = (): Promise<Fields> => this.#post("release", { reason, delay_ms: msUntil(until), pause_share_ms: pauseShareMs });
+  async release(reason: string, until = 0, pauseShareMs?: number, unstarted?: true): Promise<void> {
+    const post = (): Promise<Fields> => this.#post("release", { reason, delay_ms: msUntil(until), pause_share_ms: pauseShareMs, unstarted });
     await this.#retry(() => this.#host.suspendBy(post, () => true));
     this.#host.checkHeld();
   }
@@ -164,19 +183,26 @@ export class StepStore {
     }
   }
 
-  /** Returns `undefined` in a shortage. Beyond the limits, the job fails permanently. */
+  /** Returns `undefined` in a shortage. */
   async #write(call: () => Promise<Fields>): Promise<Fields | undefined> {
+    const response = await this.#writeUnlessFull(call);
+    if (!(response instanceof ApiError)) return response;
+    if (this.#retryAt === 0) this.#host.warn(`can't save its steps yet, and continues running: ${response.message}`);
+    this.#retryAt = now() + RETRY_DELAY;
+    return undefined;
+  }
+
+  /** Returns the error if there is no space. Beyond the limits, the job fails permanently. */
+  async #writeUnlessFull(call: () => Promise<Fields>): Promise<Fields | ApiError> {
     this.hasWritten = true;
     try {
-      return await this.#retry(call, isShortage);
+      return await this.#retry(call, isFull);
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
       if (error.details["job_failed"] === true) this.#host.onFailed(error.message);
       if (error.code === "payload_too_large") await this.#fail(error.message);
-      if (!isShortage(error)) throw error;
-      if (this.#retryAt === 0) this.#host.warn(`can't save its steps yet, and continues running: ${error.message}`);
-      this.#retryAt = now() + RETRY_DELAY;
-      return undefined;
+      if (!isFull(error)) throw error;
+      return error;
     }
   }
 

@@ -27,7 +27,7 @@ export class Steps {
   readonly store: StepStore;
   protected readonly host: StepHost;
   protected readonly scheduler: StepScheduler;
-  readonly #names = { step: new Set<string>(), wait: new Set<string>() };
+  readonly #names = { step: new Set<string>(), wait: new Set<string>(), set: new Set<string>() };
   /** This attempt's last checkpoint, as JSON. */
   #checkpoint: string | undefined;
   /** Whether no checkpoint or wait has followed the last step. */
@@ -153,20 +153,27 @@ export class Steps {
     this.#use("step", name);
   }
 
-  protected useWait(name: string): void {
+  protected useWait(name: string, kind: "wait" | "set" = "wait"): void {
     const { scheduler } = this;
-    this.#use("wait", name);
+    this.#use(kind, name);
     if (scheduler.openWait !== undefined) {
-      const advice = "use the timeoutMs of waitFor, or a workflow's `receive` with several topics";
+      const advice = kind === "set" || this.#names.set.has(scheduler.openWait)
+        ? "await one after the other; to run child jobs in parallel, pass them to one `job.gather`"
+        : "use the timeoutMs of waitFor, or a workflow's `receive` with several topics";
       scheduler.mistake ??= new TypeError(`a job can't wait for ${scheduler.openWait} and ${name} at once: ${advice}`);
     }
     scheduler.check();
     scheduler.openWait = name;
   }
 
-  #use(kind: "step" | "wait", name: string): void {
+  #use(kind: "step" | "wait" | "set", name: string): void {
+    const { step, wait, set } = this.#names;
     this.host.checkHeld();
-    checkName(kind, name);
+    checkName(kind === "set" ? "call or gather" : kind, name);
+    // A failure's `forget` has one namespace for steps and child sets.
+    if (set.has(name) || (kind === "set" && (step.has(name) || wait.has(name)))) {
+      throw new TypeError(`this job uses the name ${name} twice: a call or gather needs its own name, so in a loop, put the item's id into it`);
+    }
     if (this.#names[kind].has(name)) throw new TypeError(`this job has two ${kind}s named ${name}: in a loop, put the item's id into the name`);
     this.#names[kind].add(name);
   }

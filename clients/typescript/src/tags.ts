@@ -4,6 +4,8 @@
 export const TAGS_MAX = 16;
 /** The most bytes of a tag's key or value. */
 export const TAG_BYTES_MAX = 256;
+/** The tag that the server gives a child job. Its value is the id of the parent. */
+export const PARENT_TAG = "quorate.parent";
 /** The tags of trace context, the most important first. */
 export const TRACE_TAGS: readonly string[] = ["traceparent", "sentry-trace", "tracestate", "baggage"];
 

@@ -1,11 +1,12 @@
 // One run of a workflow: its steps have their own retries, their errors are saved, and all of them end before the job does.
 
-import { Refuse, Retry, StepFailed } from "./errors.js";
+import { ChildReader, type SetValue } from "./children.js";
+import { ApiError, Refuse, Retry, StepFailed, WaitTimedOut } from "./errors.js";
 import { described, stepErrorOf, stepFailuresIn, stepFailureText, type Failure } from "./failures.js";
 import { resultOf } from "./json.js";
 import { keyOf, Replay, type WorkflowCall } from "./replay.js";
 import type { StepError, WorkflowHistory } from "./saved.js";
-import { checkStepOptions, resultOfWait, type StepOptions, type WaitRequest, type WaitState } from "./step-calls.js";
+import { checkStepOptions, resultOfWait, type SetRequest, type StepOptions, type WaitRequest, type WaitState } from "./step-calls.js";
 import type { RunningStep, StepRetry } from "./step-scheduler.js";
 import { RETRY_DELAY, type StepHost, type StepStore } from "./step-store.js";
 import { Steps } from "./steps.js";
@@ -106,6 +107,29 @@ export class Workflow extends Steps {
     });
   }
 
+  /** Adds child jobs, and waits for their end. */
+  children(parse: () => SetRequest): Promise<unknown> {
+    return this.#guarded("a call or gather", () => {
+      const request = parse();
+      const { name } = request.wait;
+      this.useWait(name, "set");
+      const [call, earlier] = [this.#add("wait", name), this.history.waits.get(name)];
+      const onEnd = (end: WaitState): void => {
+        const value = end.status === "timed_out" ? undefined : (end.value as unknown as SetValue);
+        call.hasFailed = value === undefined || value.completed < value.total;
+        this.#replay.settle(call, () => {
+          this.scheduler.openWait = undefined;
+          this.scheduler.notify();
+          if (value === undefined) throw new WaitTimedOut(name, "child jobs of");
+          return this.#resultOfSet(request, value);
+        });
+      };
+      if (earlier?.read === true) onEnd(earlier);
+      else this.#addChildren(request, earlier !== undefined).then(() => this.scheduler.wait(request.wait, onEnd)).catch(this.#abort);
+      return call.promise;
+    });
+  }
+
   override checkpoint(): Promise<never> {
     return this.#guarded("a checkpoint", () => { throw new Refuse("a workflow can't save a checkpoint: use a step, or `job.restart(state)`"); });
   }
@@ -158,7 +182,8 @@ export class Workflow extends Steps {
   explain(failure: Failure): Failure & { forget?: string[] } {
     const raised = stepFailuresIn(failure.thrown, true).map(({ step }) => step);
     const forget = this.#replay.forgettable(raised);
-    const kept = raised.find((name) => !forget.includes(name));
+    // The error may belong to another job, such as a batch.
+    const kept = raised.find((name) => !forget.includes(name) && this.#replay.calls.some((call) => call.name === name));
     const advice = kept === undefined ? "" : `\nA retry replays this error; \`queue retry ${quoted(this.host.id)} --from ${quoted(kept)}\` runs that step and all later ones again, so don't use it after a refund or another compensation.`;
     return { ...failure, error: failure.error + advice, pauseShareMs: failure.pauseShareMs ?? this.#pauseShareMs, forget };
   }
@@ -235,6 +260,31 @@ export class Workflow extends Steps {
       await (this.host.isDraining() ? this.scheduler.drain() : this.flush());
       await pause(RETRY_DELAY);
     }
+  }
+
+  async #addChildren({ wait: { name }, items }: SetRequest, exists: boolean): Promise<void> {
+    await this.scheduler.addChildren(name, items, exists).catch((error: unknown) => {
+      if (!(error instanceof ApiError)) throw error;
+      if (error.code === "id_conflict") throw this.#otherItems(name);
+      throw error.code === "invalid_argument" ? new Refuse(`the child jobs of ${name} can't be added: ${error.message}`) : error;
+    });
+  }
+
+  async #resultOfSet({ wait: { name }, items, allowFailures, isCall }: SetRequest, value: SetValue): Promise<unknown> {
+    const read = (query: URLSearchParams): Promise<Record<string, unknown>> => {
+      const reading = this.store.readChildren(name, query).catch((error: unknown) => { throw this.#abort(error); });
+      return this.scheduler.outerSteps().length > 0 ? reading : this.#replay.during(reading);
+    };
+    const digest = await this.#replay.during(items.digest());
+    const differs = value.total !== items.total || (digest !== undefined && digest !== (value.digest ?? digest));
+    const children = new ChildReader(name, read, value, differs ? this.#otherItems(name) : undefined);
+    if (allowFailures !== true) await children.check();
+    return isCall ? (await children.results().next()).value : children;
+  }
+
+  #otherItems(name: string): Refuse {
+    const remedy = `Compute them in a step, and then run \`queue retry ${quoted(this.host.id)} --from ${quoted(name)}\``;
+    return new Refuse(`the jobs of ${name} differ from those of an earlier run, so their outcomes would be mismatched. ${remedy}`);
   }
 
   /** Tries a step until it has an outcome. Never rejects. */

@@ -1,6 +1,6 @@
 // Tasks are typed on both sides: each line with an error that is expected must have one.
 
-import { App, Retry, StepFailed, type Task } from "quorate";
+import { App, ChildFailed, Retry, StepFailed, type Children, type Task } from "quorate";
 import { instrument } from "quorate/otel";
 
 interface Mail { to: string; subject?: string }
@@ -54,6 +54,30 @@ export async function use(): Promise<number> {
     const topic: "yes" | "no" = (await job.receive("e", ["yes", "no"])).topic;
     return job.restart([unused, count, topic, message.value.at]);
   }, { workflow: true });
+  const dated = app.task("dated", (n: number) => new Date(n));
+  app.task("parent", async (_, job) => {
+    const one: Sent = await job.call("a", send, { to: "a" }, { priority: 90, group: false, timeoutMs: 1000 });
+    const [nothing, text]: [null, string] = [await job.call("b", nightly), await job.call("c", dated.job(1))];
+    // @ts-expect-error -- A mail needs `to`.
+    await job.call("d", send, { subject: "hello" });
+    // @ts-expect-error -- The task needs an input.
+    await job.call("e", dated);
+    // @ts-expect-error -- The server generates the ids of children.
+    await job.call("f", dated, 1, { id: "f" });
+    const loss: number = await job.call<number>("g", { type: "train", queue: "gpu", payload: { rate: 1 } });
+    const all = await job.gather("h", [1, 2].map((n) => dated.job(n)), { allowFailures: true, timeoutMs: 1000 });
+    for await (const date of all.results()) date.toUpperCase();
+    // @ts-expect-error -- An unsuccessful child has no result.
+    for await (const { result } of all.outcomes(["failed", "expired"])) result.toUpperCase();
+    // @ts-expect-error -- The result of a plain job is any JSON.
+    for await (const result of (await job.gather("i", [{ type: "train" }])).results()) result.toFixed();
+    await job.gather("j", []).catch((error: unknown) => error instanceof ChildFailed && error.outcome?.id);
+    return [one, nothing, text, loss];
+  }, { workflow: true });
+  const batch = await app.client.startBatch([send.job({ to: "a" })], { id: "mails" });
+  const children: Children<Sent> = batch;
+  await nightly.add(undefined, { dependsOn: [batch], priority: (await batch.result()).failed + (await children.counts()).total });
+  for await (const result of app.client.batch<Sent>("mails").results({ timeoutMs: 1000 })) result.at.toFixed();
   // @ts-expect-error -- Each task opts in by itself.
   app.worker({ workflow: true });
   // @ts-expect-error -- Only a single job can start over.

@@ -99,7 +99,7 @@ test("an approval arrives after a reminder", async (context) => {
 async function cart(job) {
   const items = (await job.lastCheckpoint()) ?? [];
   for (const turn of [0, 1]) {
-    const { topic, value } = await job.receive(`update-${turn}`, ["add", "checkout"]);
+    const { topic, value } = await job.receive(`update-${turn}`, ["add", "checkout"], { signal: new AbortController().signal });
     if (topic === "checkout") return items;
     items.push(value);
   }

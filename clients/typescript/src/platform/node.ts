@@ -130,6 +130,10 @@ export const platform: Platform = {
   beforeExit: (callback) => { process.once("beforeExit", callback); },
   inspect: (value) => inspect(value, { depth: 4, breakLength: 120, maxArrayLength: 1000 }),
   sha256: (text) => createHash("sha256").update(text).digest("hex"),
+  newHash() {
+    const hash = createHash("sha256");
+    return { update: (text) => hash.update(text), hex: () => Promise.resolve(hash.digest("hex")) };
+  },
   runFor,
   captureOutput,
   newContext: () => new AsyncLocalStorage(),

@@ -153,6 +153,8 @@ export interface Platform {
   inspect: (value: unknown) => string;
   /** The SHA-256 of a text in UTF-8, as hex digits. Throws in a browser, which can't compute it synchronously. */
   sha256: (text: string) => string;
+  /** Starts a SHA-256 of several texts. A page outside a secure context has none. */
+  newHash: () => { update: (text: string) => void; hex: () => Promise<string> } | undefined;
   /** Calls a function that works on a job, in a context of its own. */
   runFor: <T>(job: CurrentJob, work: () => T) => T;
   /** The job that the running code works on, where the platform can tell. */

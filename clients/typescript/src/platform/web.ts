@@ -52,6 +52,14 @@ export const platform: Platform = {
   sha256() {
     throw new TypeError("`unique: true` requires Node; pass a string as the key");
   },
+  newHash() {
+    const texts: string[] = [];
+    const hex = async (): Promise<string> => {
+      const bytes = new Uint8Array(await crypto.subtle.digest("SHA-256", await new Blob(texts).arrayBuffer()));
+      return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
+    };
+    return (crypto as Partial<Crypto>).subtle && { update: (text) => texts.push(text), hex };
+  },
   info: (message) => { console.info(message); },
   touch: () => Promise.reject(new TypeError("livenessFile requires Node")),
   beforeExit: () => undefined,

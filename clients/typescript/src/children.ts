@@ -1,0 +1,110 @@
+// The outcomes of a workflow's child jobs, or of a batch.
+
+import { ChildFailed, QuorateError } from "./errors.js";
+import type { ChildCounts, ChildOutcome, ChildState, Json, RawJob } from "./jobs.js";
+import { intactResult } from "./results.js";
+
+const PAGE_MAX = 1000;
+const UNSUCCESSFUL = ["failed", "cancelled", "expired"] as const;
+
+/** The child jobs of `Claimed.gather`, or of a batch. The iterators read page by page, in the order of the input. */
+export interface Children<Result = Json> {
+  /** How many children there are in each state. */
+  counts: () => Promise<ChildCounts>;
+  /** The result of each child. Throws `ChildFailed` at the first child that didn't complete. */
+  results: () => AsyncGenerator<Result, void, undefined>;
+  /** The outcomes of all children, or of those in these states. A restricted access token gets only those in its queues. */
+  outcomes: (state?: ChildState | readonly ChildState[]) => AsyncGenerator<ChildOutcome<Result>, void, undefined>;
+}
+
+/** A child's outcome, as the HTTP API has it. */
+export interface Row {
+  index: number;
+  work_id: string | null;
+  state: ChildState;
+  result: Json;
+  error: string | null;
+  omitted: boolean;
+  omitted_reason?: string | undefined;
+}
+
+/** The value of a set's wait. It has the rows if they are small. */
+export type SetValue = ChildCounts & { digest?: string | undefined; items?: Row[] };
+
+/** Calls `GET /work/children/ID` with this query. */
+export type ReadRows = (query: URLSearchParams) => Promise<Record<string, unknown>>;
+
+/** Reads one child set. */
+export class ChildReader<Result = Json> implements Children<Result> {
+  readonly #name: string;
+  readonly #read: ReadRows;
+  readonly #value: SetValue | undefined;
+  readonly #mismatch: Error | undefined;
+
+  /** A workflow has the set's final `value`. `mismatch` is thrown in place of outcomes that belong to other items. */
+  constructor(name: string, read: ReadRows, value?: SetValue, mismatch?: Error) {
+    this.#name = name;
+    this.#read = read;
+    this.#value = value;
+    this.#mismatch = mismatch;
+  }
+
+  async counts(): Promise<ChildCounts> {
+    const counts = this.#value ?? ((await this.#read(new URLSearchParams({ limit: "1" })))["counts"] as ChildCounts);
+    const { total, added, unfinished, completed, failed, cancelled, expired } = counts;
+    return { total, added, unfinished, completed, failed, cancelled, expired };
+  }
+
+  async *results(): AsyncGenerator<Result, void, undefined> {
+    let next = 0;
+    for await (const outcome of this.outcomes()) {
+      if (outcome.index !== next) break;
+      if (outcome.state !== "completed") throw new ChildFailed(this.#name, await this.counts(), outcome);
+      yield outcome.result as Result;
+      next += 1;
+    }
+    const { total, added } = await this.counts();
+    if (next === total) return;
+    const reason = next < added ? "the job is outside the queues of this access token, which can read only the counts" : `only ${added} of ${total} jobs were added`;
+    throw new QuorateError(`result ${next} of ${this.#name} is missing: ${reason}`);
+  }
+
+  async *outcomes(state: ChildState | readonly ChildState[] = []): AsyncGenerator<ChildOutcome<Result>, void, undefined> {
+    if (this.#mismatch) throw this.#mismatch;
+    for await (const row of this.#rows([state].flat(), PAGE_MAX)) yield outcomeOf(row);
+  }
+
+  /** Throws `ChildFailed` unless all children have completed. */
+  async check(): Promise<void> {
+    const counts = await this.counts();
+    if (counts.completed === counts.total) return;
+    const { value: first } = await this.#rows(UNSUCCESSFUL, 1).next();
+    throw new ChildFailed(this.#name, counts, first ? outcomeOf(first) : undefined);
+  }
+
+  async *#rows(states: readonly ChildState[], limit: number): AsyncGenerator<Row, void, undefined> {
+    if (this.#value?.items) {
+      yield* this.#value.items.filter(({ state }) => states.length === 0 || states.includes(state));
+      return;
+    }
+    const query = new URLSearchParams({ limit: String(limit), ...(states.length > 0 && { state: states.join() }) });
+    for (;;) {
+      const { items, next } = await this.#read(query);
+      yield* items as Row[];
+      if (typeof next !== "number") return;
+      query.set("after", String(next));
+    }
+  }
+}
+
+/** If the result wasn't kept whole, only reading it throws. */
+function outcomeOf<Result>(row: Row): ChildOutcome<Result> {
+  const { index, work_id: id, state, result, error, omitted } = row;
+  const outcome = { index, id, state, error, omitted } as ChildOutcome<Result>;
+  try {
+    if (omitted) throw new QuorateError(`the result of child ${index}${id === null ? "" : ` (job ${id})`} is omitted: ${row.omitted_reason ?? "it is too large"}`);
+    return Object.assign(outcome, { result: intactResult({ id: id ?? "", result, raw: row as unknown as RawJob }) });
+  } catch (thrown) {
+    return Object.defineProperty(outcome, "result", { enumerable: true, get: () => { throw thrown; } });
+  }
+}
