@@ -95,7 +95,8 @@ pub(crate) fn of_command(command: &Command) -> Vec<Feature> {
         Command::MakeRoom(_) | Command::SetShortage(_) => vec![Feature::Shortage],
         Command::Within(within) => and(Feature::Tokens, of_command(&within.command)),
         Command::Operate(operation) => of_action(&operation.action),
-        Command::Switch(_) | Command::TakeOver(_) => vec![],
+        Command::AddChildren(page) => of_jobs(&page.add.jobs, &page.add.conditions),
+        Command::Switch(_) | Command::TakeOver(_) | Command::EvictRows(_) => vec![],
     }
 }
 

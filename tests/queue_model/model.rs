@@ -437,6 +437,7 @@ impl Model {
             Command::MarkAttempt(holding, mark) => self.mark_attempt(holding, mark),
             Command::Announce(announcement) => Ok(self.announce(announcement)),
             Command::Within(within) => self.within(within),
+            Command::AddChildren(_) | Command::EvictRows(_) => panic!("no run has child sets"),
         }
     }
 

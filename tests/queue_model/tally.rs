@@ -656,6 +656,7 @@ fn names_of(reply: &CommandReply) -> Vec<String> {
         CommandReply::Waited { once, status } => named(&format!("wait {status:?}"), once),
         CommandReply::Signalled(once) => named("signalled", once),
         CommandReply::ErrorSaved { once, .. } => named("error saved", once),
+        CommandReply::ChildrenAdded { once, .. } => named("page", once),
         CommandReply::Announced => vec!["worker announced".into()],
         CommandReply::LeaseSet => vec!["lease set".into()],
         CommandReply::RoomMade(0) => vec!["no room to make".into()],

@@ -75,6 +75,7 @@ impl Model {
             Command::Signal(it) | Command::SignalWith { signal: it, .. } => {
                 (is_purged(&it.job), "purged met by signal")
             }
+            Command::AddChildren(it) => (is_purged(&it.parent), "purged met by a page"),
             Command::Start(holding) => (is_purged(&holding.job), "purged met by start"),
             Command::Heartbeat(heartbeat) => {
                 let mut items = heartbeat.items.iter();
@@ -95,6 +96,7 @@ impl Model {
             | Command::SetShortage(_)
             | Command::TakeOver(_)
             | Command::Fire(_)
+            | Command::EvictRows(_)
             | Command::MakeRoom(_) => (false, ""),
         };
         self.encounter_if(is_met, what);

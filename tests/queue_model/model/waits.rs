@@ -259,6 +259,7 @@ impl Model {
             until: self.timeout_of(wait).filter(|_| self.status_of(wait) == WaitStatus::Waiting),
             is_sleep: wait.is_sleep,
             is_read: wait.is_read,
+            children: None,
         });
         let mut views: Vec<_> = views.collect();
         views.sort_by_key(|view| view.name);

@@ -116,6 +116,7 @@ impl Model {
             Command::Signal(it) | Command::SignalWith { signal: it, .. } => {
                 ("foreign job met by signal", vec![&it.job])
             }
+            Command::AddChildren(it) => ("foreign job met by a page", vec![&it.parent]),
             Command::Cancel(it) => ("foreign job met by cancel", vec![&it.job]),
             other => panic!("{other:?} isn't about single jobs"),
         };
