@@ -137,6 +137,8 @@ fn name(command: &Command) -> &'static str {
         Command::Restart(_) => "restart",
         Command::MarkAttempt(..) => "mark_attempt",
         Command::Announce(_) => "announce",
+        Command::AddChildren(_) => "add_children",
+        Command::EvictRows(_) => "evict_rows",
         Command::Operate(operation) => match operation.action {
             Action::RetryJob(_) => "retry_job",
             Action::RetryJobs(_) => "retry_jobs",
@@ -536,6 +538,20 @@ fn commands_since_8() -> [Command; 9] {
             concurrency: 8.try_into().ok(),
             is_stopped: true,
         }),
+        Command::AddChildren(Box::new(queue::AddChildren {
+            parent: id("j"),
+            owner: queue::SetOwner::Lease(holding().token),
+            name: name(),
+            total: 2,
+            digest: Some("d".into()),
+            offset: 1,
+            add: queue::AddWithConditions {
+                jobs: vec![new_job("k")],
+                conditions: Vec::new(),
+                private: [].into(),
+            },
+        })),
+        Command::EvictRows(queue::SetId { parent: queue::JobNumber(1), rev: queue::Rev(2) }),
     ]
 }
 

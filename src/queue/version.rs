@@ -35,7 +35,7 @@ impl Version {
     pub const SEVENTH: Self = Self(7);
     /// Queues can be provisional. A retry keeps a job's delay, a bulk retry can unblock retried jobs, a move can't deadlock a
     /// group, and a job records when it became pending. There are workflows, signals have their own limits, and saved
-    /// progress restarts the age of a job that is interrupted. Workers announce themselves.
+    /// progress restarts the age of a job that is interrupted. Workers announce themselves. Jobs can have children.
     pub const EIGHTH: Self = Self(8);
 
     /// Checks that this build can follow this version.
@@ -112,6 +112,8 @@ impl Command {
             | Self::Restart(_)
             | Self::MarkAttempt(..)
             | Self::Announce(_)
+            | Self::AddChildren(_)
+            | Self::EvictRows(_)
             | Self::Fail(Fail { retry: Retry::Interrupted, .. }) => 8,
             Self::Save(save) => match save.target {
                 SaveTarget::Step(_) | SaveTarget::Checkpoint(_) => 7,

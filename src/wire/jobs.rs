@@ -490,7 +490,7 @@ struct WellFormedBatch<'body> {
     request_id: Option<String>,
 }
 
-fn add_item(
+pub(super) fn add_item(
     (index, fields): (usize, Result<Fields<'_>, ApiError>),
 ) -> Result<AddRequest, ApiError> {
     fields.and_then(AddRequest::of_fields).map_err(|error| error.at("items", index))

@@ -7,8 +7,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Value, value::RawValue};
 
 use super::{
-    ApiError, ErrorGroupId, Needs, SavedSummary, WAIT_MS_MAX, fields::Fields, query,
-    schema::DurationMs,
+    ApiError, ChildrenSummary, ErrorGroupId, Needs, SavedSummary, WAIT_MS_MAX, fields::Fields,
+    query, schema::DurationMs,
 };
 use crate::queue::{
     AttemptEnd, GroupName, JobId, JobState, QueueName, Rev, ShareName, StepName, Token, WorkType,
@@ -331,6 +331,9 @@ pub struct GetResponse {
     /// The job's steps, checkpoint, waits and signals. Absent if it has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub saved: Option<SavedSummary>,
+    /// The job's newest set of children. Absent if it has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub children: Option<ChildrenSummary>,
     /// The revision of this response.
     pub rev: Rev,
 }
@@ -343,14 +346,15 @@ impl<'de> Deserialize<'de> for GetResponse {
             dependencies: Option<Vec<RelatedJob>>,
             dependents: Option<Vec<RelatedJob>>,
             saved: Option<SavedSummary>,
+            children: Option<ChildrenSummary>,
             rev: Rev,
         }
         let raw = Box::<RawValue>::deserialize(source)?;
         let custom = |error| <D::Error as serde::de::Error>::custom(error);
         let job = serde_json::from_str(raw.get()).map_err(custom)?;
-        let ExtraFields { dependencies, dependents, saved, rev } =
+        let ExtraFields { dependencies, dependents, saved, children, rev } =
             serde_json::from_str(raw.get()).map_err(custom)?;
-        Ok(Self { job, dependencies, dependents, saved, rev })
+        Ok(Self { job, dependencies, dependents, saved, children, rev })
     }
 }
 

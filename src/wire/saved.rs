@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::{
-    ApiError, FailedStep, SavedError, UnreadMessage,
+    ApiError, ChildCounts, FailedStep, SavedError, UnreadMessage,
     fields::{Fields, missing},
     jobs::work_id,
     query,
@@ -122,7 +122,7 @@ pub struct WaitRequest {
     pub work_id: JobId,
     /// The token from the claim's response.
     pub token: Token,
-    /// The name of the signal or the sleep.
+    /// The name of the signal, the sleep or the set of children.
     pub name: StepName,
     /// How long to wait. The first call with this name fixes the deadline. Default: no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -169,7 +169,8 @@ pub struct WaitResponse {
     pub status: WaitStatus,
     /// The job's id.
     pub work_id: JobId,
-    /// After `signalled`: the signal's value. Otherwise `null`.
+    /// After `signalled`: the signal's value. For a set of children: its counts and `digest`, and all its `items` if they fit
+    /// in 1 KiB. Otherwise `null`.
     pub value: Box<RawValue>,
     /// `true` if an earlier call got the same response; absent otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -290,6 +291,10 @@ pub struct SavedResponse {
     /// The time per start of the job's rate limit, in ms. Present only while the job is leased and competes with ready jobs for that limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backlog_interval_ms: Option<u64>,
+    /// With `workflow`, in a shortage: the worker should release the job as `unstarted` with this delay instead of running it,
+    /// because earlier jobs of its type wait for their children. Absent otherwise.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub postpone_ms: Option<u64>,
     /// The revision of this response.
     pub rev: Rev,
 }
@@ -299,7 +304,7 @@ pub struct SavedResponse {
 pub struct SavedWait {
     /// Its state.
     pub status: WaitStatus,
-    /// The signal's value, a message as `{"topic", "value"}`, or `null`.
+    /// The signal's value, a message as `{"topic", "value"}`, the counts of a set of children, or `null`.
     pub value: Box<RawValue>,
     /// Whether `wait` has returned this result. Later attempts can then skip that call.
     pub read: bool,
@@ -362,4 +367,7 @@ pub struct WaitSummary {
     /// `true` for a signal that the job hasn't read; absent otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unread: bool,
+    /// For a set of children: their numbers; absent otherwise.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub children: Option<ChildCounts>,
 }

@@ -213,8 +213,8 @@ pub struct WorkflowFailRequest {
     /// The fields for any job.
     #[serde(flatten)]
     pub request: FailRequest,
-    /// The failed steps whose errors a workflow hasn't acted on. If this attempt is the last, a retry or a move back runs them
-    /// again.
+    /// The failed steps and the sets of children whose outcomes a workflow hasn't acted on. If this attempt is the last, a retry
+    /// or a move back runs these steps and the unsuccessful children again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub forget: Vec<StepName>,
     /// Whether the job's process was killed. The attempt then doesn't count if it saved something new. `"retry": false` and a

@@ -192,9 +192,45 @@ fn refused_by_saved(job: &JobId, reason: SavedRefusal) -> ApiError {
                         the first step to run again, or with `fresh`";
             error(Code::WrongState, text).with("field", "from")
         }
+        SavedRefusal::IsSet => {
+            let text = "waits for its children under this name. Use another `name`, or cancel the children";
+            error(Code::WrongState, text).with("field", "name")
+        }
+        SavedRefusal::NotASet => {
+            let text = "already has a wait or a signal with this name. Use another `name`";
+            error(Code::WrongState, text).with("field", "name")
+        }
+        SavedRefusal::PartlyAdded => {
+            let text = "can't wait for this set before all its children are added. Send the remaining pages";
+            error(Code::WrongState, text).with("field", "name")
+        }
+        SavedRefusal::OtherItems => {
+            let text = "already has these children with another `total` or `digest`. Send the same items in the same order, \
+                        or use another id for a new batch";
+            error(Code::IdConflict, text).with("field", "digest")
+        }
+        SavedRefusal::BatchEnded => {
+            let text = "is a batch that has finished without all its items. To continue, retry it and repeat the add";
+            error(Code::WrongState, text)
+        }
+        SavedRefusal::IsBatch => {
+            let text = "is a batch, so a retry only runs its unsuccessful children again. To repeat others, start a new batch";
+            error(Code::WrongState, text)
+        }
+        SavedRefusal::ChildCompleted => {
+            let text = "is a child whose result its parent keeps. To run it again, add a new job";
+            error(Code::WrongState, text)
+        }
+        SavedRefusal::ChildRead => {
+            let text = "is a child whose parent has read its outcome. Retry the parent, which its tag `quorate.parent` names";
+            error(Code::WrongState, text)
+        }
+        SavedRefusal::ForeignChildren => {
+            let text = "has descendants in queues that your access token isn't for, and they would be cancelled too";
+            error(Code::Forbidden, text)
+        }
         SavedRefusal::IsWaiting => {
-            let text =
-                "sleeps or waits for a signal. To wake it, send the signal that `queue why` names";
+            let text = "sleeps, or waits for a signal or for its children. `queue why` says what ends that wait";
             error(Code::WrongState, text)
         }
     }

@@ -4,6 +4,7 @@ mod admin;
 mod audit;
 mod bulk;
 mod ca;
+mod children;
 mod claims;
 mod closing;
 mod cluster;

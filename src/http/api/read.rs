@@ -14,7 +14,10 @@ use crate::{
     },
     node::{Consistency, ValueAtRevision},
     queue::{JobId, JobOutline, Rev, SavedView, State, Totals, WallMs, WorkerId},
-    wire::{ForNodeResponse, Freshness, GetQuery, GetResponse, Job, RelatedJob, WorkStatus},
+    wire::{
+        ChildrenSummary, ForNodeResponse, Freshness, GetQuery, GetResponse, Job, RelatedJob,
+        WorkStatus,
+    },
 };
 
 /// How many queues and types monitoring reads at a time.
@@ -51,8 +54,11 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
             (attempt.waited_for, attempt.slept) = (Some(name.clone()), is_sleep);
         }
     }
+    let children = saved.as_ref().and_then(SavedView::newest_set);
+    let children = children
+        .map(|(name, counts)| ChildrenSummary { name: name.clone(), counts: counts.into() });
     let saved = saved.as_ref().and_then(super::saved::summary);
-    let body = GetResponse { job: found, dependencies, dependents, saved, rev };
+    let body = GetResponse { job: found, dependencies, dependents, saved, children, rev };
     Ok(Reply::ok(&body).at(rev).seen(query.freshness))
 }
 

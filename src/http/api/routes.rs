@@ -9,9 +9,9 @@ use hyper::{
 };
 
 use super::{
-    admin, audit, bulk, ca, claims, closing, cluster, dashboard, dead_letters, events, history,
-    jobs, lease, list, logs, metrics, openapi, peers, queues, read, retention, retry, saved,
-    schedules, settle, signals, statistics, tokens, voters, why, workers,
+    admin, audit, bulk, ca, children, claims, closing, cluster, dashboard, dead_letters, events,
+    history, jobs, lease, list, logs, metrics, openapi, peers, queues, read, retention, retry,
+    saved, schedules, settle, signals, statistics, tokens, voters, why, workers,
 };
 use crate::{
     http::{
@@ -23,11 +23,12 @@ use crate::{
     },
     queue::{JobId, QueueName, ScheduleName, Scope, ShareName, TokenName, WorkerId},
     wire::{
-        AccessResponse, AddBatchRequest, AddBatchResponse, AddRequest, AddResponse,
-        AddVoterRequest, AnnounceRequest, AnnounceResponse, ApiError, AuditQuery, AuditResponse,
-        AwsKeyResponse, BackupQuery, BulkRequest, BulkResponse, CancelRequest, ChangeRequest,
-        ChangeResponse, ClaimBatchResponse, ClaimRequest, ClaimResponse, CloseRequest, Code,
-        CompleteBatchRequest, CompleteBatchResponse, CompleteRequest, ConfigChange, ConfigResponse,
+        AccessResponse, AddBatchRequest, AddBatchResponse, AddChildrenRequest, AddChildrenResponse,
+        AddRequest, AddResponse, AddVoterRequest, AnnounceRequest, AnnounceResponse, ApiError,
+        AuditQuery, AuditResponse, AwsKeyResponse, BackupQuery, BulkRequest, BulkResponse,
+        CancelRequest, ChangeRequest, ChangeResponse, ChildrenQuery, ChildrenResponse,
+        ClaimBatchResponse, ClaimRequest, ClaimResponse, CloseRequest, Code, CompleteBatchRequest,
+        CompleteBatchResponse, CompleteRequest, ConfigChange, ConfigResponse,
         ConfirmBackupResponse, CountQuery, CountResponse, CreateTokenRequest, CreateTokenResponse,
         DeadLettersResponse, DeleteLogsResponse, DiscardRequest, DiscardResponse, ElectionStatus,
         ErrorsResponse, Event, EventsQuery, ForNodeResponse, GetQuery, GetResponse,
@@ -432,6 +433,17 @@ fn steps() -> Vec<Route> {
             .with_summary("Replaces a job's steps and waits with a checkpoint, and releases the job.")
             .takes::<RestartRequest>()
             .returns::<SettleResponse>(),
+        Route::new(Method::POST, "/work/children", &[Scope::Work, Scope::Add, Scope::Claim], children::add)
+            .fails(&[Code::NotFound, Code::StaleToken, Code::WrongState, Code::IdConflict, Code::PayloadTooLarge, Code::QueueFull, Code::DiskFull, Code::MemoryFull])
+            .with_summary("Adds up to 1000 children to a job (scope `claim`) or to a batch (scope `add`).")
+            .takes::<AddChildrenRequest>()
+            .returns::<AddChildrenResponse>(),
+        Route::new(Method::GET, "/work/children/{work_id}", &[Scope::Read, Scope::Claim], children::list)
+            .fails(&[Code::NotFound, Code::StaleToken, Code::WrongState])
+            .with_summary("Lists the children of a job or a batch with their outcomes, page by page.")
+            .of::<JobId>()
+            .query::<ChildrenQuery>(&["name", "state", "after", "limit", "token"])
+            .returns::<ChildrenResponse>(),
     ]
 }
 

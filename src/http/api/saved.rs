@@ -1,7 +1,13 @@
 //! Jobs that resume: `GET /work/saved/{work_id}`, `POST /work/save`, `/work/wait`, `/work/restart`.
 
-use serde_json::{Value, value::RawValue};
+use std::collections::BTreeMap;
 
+use serde_json::{
+    Value,
+    value::{RawValue, to_raw_value},
+};
+
+use super::children;
 use crate::{
     http::{
         answer::{Failure, Reply, SingleOrBatch, accepted, refused},
@@ -10,9 +16,10 @@ use crate::{
     },
     node::{Consistency, Unavailable, ValueAtRevision},
     queue::{
-        self, CallEffect, Command, CommandReply, Fail, JobId, LeaseRef, NamedValue, Restart, Retry,
-        Rev, SAVED_VALUE_BYTES_MAX, Save, SavedView, State, StepErrorView, StepFailure, StepName,
-        Token, Version, WAIT_TIMEOUT_MS_MAX, Wait, WaitStatus, WorkflowWait,
+        self, CallEffect, ChildrenView, Command, CommandReply, Fail, JobId, LeaseRef, NamedValue,
+        Restart, Retry, Rev, SAVED_VALUE_BYTES_MAX, Save, SavedView, State, StepErrorView,
+        StepFailure, StepName, Token, Version, WAIT_TIMEOUT_MS_MAX, Wait, WaitStatus, WaitView,
+        WorkflowWait,
     },
     wire::{
         ApiError, Code, FailedStep, Freshness, RestartRequest, SaveRequest, SaveResponse,
@@ -31,8 +38,23 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     }
     // A worker must learn that it can't save before its first step runs.
     call.must_follow(if workflow { Version::EIGHTH } else { Version::SEVENTH }.0).await?;
-    let (saved, rev) = read(&call, &work_id, token, Consistency::Linearizable).await?;
     let is_wanted = |other: &StepName| name.as_ref().is_none_or(|name| name == other);
+    let more = |state: &State| {
+        let sets = state
+            .children(&work_id)
+            .into_iter()
+            .flat_map(ChildrenView::sets)
+            .filter(|set| is_wanted(set.name));
+        let sets: BTreeMap<_, _> =
+            sets.map(|set| (set.name.clone(), children::wait_value(&call, &set))).collect();
+        (sets, state.postponement_ms(&work_id).filter(|_| workflow && token.is_some()))
+    };
+    let (saved, (sets, postpone_ms), rev) =
+        read(&call, &work_id, token, Consistency::Linearizable, more).await?;
+    let value_of = |wait: &WaitView<'_>| match sets.get(wait.name) {
+        Some(set) if wait.status == WaitStatus::Signalled => to_raw_value(set).unwrap_or_default(),
+        _ => wait_value(wait.topic, wait.value),
+    };
     let steps = saved.steps().iter().filter(|step| is_wanted(&step.name));
     let waits = saved.waits().filter(|wait| is_wanted(wait.name));
     let errors = saved.errors().filter(|it| is_wanted(&it.error.name));
@@ -45,17 +67,14 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
         step_attempts: workflow.then_some(saved.step_attempts),
         read_only: saved.is_read_only,
         backlog_interval_ms: saved.backlog_interval_ms,
+        postpone_ms,
         work_id,
         steps: steps.map(|step| (step.name.clone(), json(Some(&step.value)))).collect(),
         waits: waits
             .map(|it| {
                 (
                     it.name.clone(),
-                    SavedWait {
-                        status: it.status,
-                        value: wait_value(it.topic, it.value),
-                        read: it.is_read,
-                    },
+                    SavedWait { status: it.status, value: value_of(&it), read: it.is_read },
                 )
             })
             .collect(),
@@ -79,7 +98,8 @@ pub(super) fn summary(saved: &SavedView) -> Option<SavedSummary> {
         sleep: it.is_sleep,
         until_ms: it.until.map(|at| at.0),
         topics: it.topics.iter().chain(it.topic).cloned().collect(),
-        unread: it.status == WaitStatus::Signalled && !it.is_read,
+        unread: it.status == WaitStatus::Signalled && !it.is_read && it.children.is_none(),
+        children: it.children.map(Into::into),
     });
     let failed_steps = saved.errors().map(|it| FailedStep {
         name: it.error.name.clone(),
@@ -153,7 +173,7 @@ pub(super) async fn save(mut call: Call) -> Result<Reply, Failure> {
         SaveTarget::Step { .. } if workflow => (json(None), None),
         SaveTarget::Step { .. } if is_same => (value, None),
         SaveTarget::Step { step } => {
-            (stored_value(&call, &holding, |saved| named(saved.steps(), &step)).await?, None)
+            (stored_value(&call, &holding, None, |saved| named(saved.steps(), &step)).await?, None)
         }
         SaveTarget::Checkpoint { number } => (json(None), Some(number)),
     };
@@ -198,7 +218,7 @@ pub(super) async fn wait(mut call: Call) -> Result<Reply, Failure> {
         message.or_else(|| named(saved.signals(), &name).filter(|_| is_signal()))
     };
     let value = match status {
-        WaitStatus::Signalled => stored_value(&call, &holding, find).await?,
+        WaitStatus::Signalled => stored_value(&call, &holding, Some(&name), find).await?,
         WaitStatus::Waiting | WaitStatus::TimedOut => json(None),
     };
     let duplicate = once == CallEffect::Duplicate;
@@ -243,7 +263,11 @@ async fn submit(
 }
 
 /// Fails a job that exceeds a limit for good, because each further attempt would repeat the step and get no further.
-async fn fail_job<T>(call: &Call, holding: LeaseRef, mut error: ApiError) -> Result<T, Failure> {
+pub(super) async fn fail_job<T>(
+    call: &Call,
+    holding: LeaseRef,
+    mut error: ApiError,
+) -> Result<T, Failure> {
     let work_id = holding.job.clone();
     let fail = Fail {
         holding,
@@ -255,37 +279,49 @@ async fn fail_job<T>(call: &Call, holding: LeaseRef, mut error: ApiError) -> Res
     Err(Failure { rev: Some(rev), ..error.with("job_failed", true).into() })
 }
 
-/// Reads what a job has saved. With a token, only while that holds the job.
-async fn read(
+/// Reads what a job has saved, and `more` of the same state. With a token, only while that holds the job.
+async fn read<T: Send>(
     call: &Call,
     id: &JobId,
     token: Option<Token>,
     consistency: Consistency,
-) -> Result<(SavedView, Rev), Failure> {
+    more: impl Fn(&State) -> T + Sync,
+) -> Result<(SavedView, T, Rev), Failure> {
     let look = |state: &State| {
         let saved = state.saved(id).filter(|saved| call.sees(saved.queue.as_ref()))?;
         Some(
             token
                 .map_or(Ok(()), |token| state.check_lease(&LeaseRef { job: id.clone(), token }))
-                .map(|()| saved),
+                .map(|()| (saved, more(state))),
         )
     };
     let ValueAtRevision { value, rev } =
         call.server.handle.read(consistency, call.hold, look).await?;
     let saved = value.ok_or_else(|| Failure { rev: Some(rev), ..no_job(id).into() })?;
-    Ok((saved.map_err(|rejection| refused(rejection, rev))?, rev))
+    let (saved, more) = saved.map_err(|rejection| refused(rejection, rev))?;
+    Ok((saved, more, rev))
 }
 
-/// Reads the value that a reply refers to. It can't change during a lease, so any replica that has both will do.
+/// Reads the value that a reply refers to, perhaps that of a child set. It can't change during a lease, so any replica that has
+/// both will do.
 async fn stored_value(
     call: &Call,
     holding: &LeaseRef,
+    set: Option<&StepName>,
     find: impl Fn(&SavedView) -> Option<Box<RawValue>>,
 ) -> Result<Box<RawValue>, Failure> {
     for consistency in [Consistency::Stale, Consistency::Linearizable] {
-        match read(call, &holding.job, Some(holding.token), consistency).await {
-            Ok((saved, _)) => {
-                if let Some(found) = find(&saved) {
+        let of_set = |state: &State| {
+            let set = state.children(&holding.job)?.set(Some(set?))?;
+            // A dead letter's wait returns the outcome without marking it as read.
+            (set.is_read || consistency != Consistency::Stale)
+                .then(|| children::wait_value(call, &set))
+        };
+        match read(call, &holding.job, Some(holding.token), consistency, of_set).await {
+            Ok((saved, set, _)) => {
+                if let Some(found) =
+                    set.and_then(|it| to_raw_value(&it).ok()).or_else(|| find(&saved))
+                {
                     return Ok(found);
                 }
             }
@@ -310,6 +346,6 @@ fn wait_value(topic: Option<&StepName>, value: Option<&str>) -> Box<RawValue> {
     json(Some(&format!(r#"{{"topic":{},"value":{value}}}"#, Value::from(topic.as_str()))))
 }
 
-fn json(text: Option<&str>) -> Box<RawValue> {
+pub(super) fn json(text: Option<&str>) -> Box<RawValue> {
     text.and_then(|text| RawValue::from_string(text.to_owned()).ok()).unwrap_or_default()
 }

@@ -27,6 +27,8 @@ pub(crate) fn allows_restricted_tokens(path: &str) -> bool {
             "/work/add_batch",
             "/work/announce",
             "/work/cancel",
+            "/work/children",
+            "/work/children/{work_id}",
             "/work/claim",
             "/work/claim_batch",
             "/work/complete",
@@ -94,6 +96,7 @@ impl<'command> AffectedJobs<'command> {
                 let known = heartbeat.items.iter().map(|beat| &beat.holding.job).collect();
                 Self { new: vec![], known }
             }
+            Command::AddChildren(it) => Self { new: it.add.jobs.iter().collect(), known: vec![] },
             Command::Announce(_) => Self::default(),
             _ => return None,
         })
@@ -130,10 +133,13 @@ impl Call {
         }
         let all = commands.iter().map(AffectedJobs::by).collect::<Option<Vec<_>>>();
         let all = all.ok_or_else(all_queues_needed)?;
-        if let Some(job) =
-            all.iter().flat_map(|one| &one.new).find(|job| !self.sees(Some(&job.queue)))
-        {
-            return Err(foreign_queue(job.queue.as_str()).into());
+        let batches = commands.iter().filter_map(|command| match command {
+            Command::AddChildren(page) => page.batch_queue(),
+            _ => None,
+        });
+        let mut queues = all.iter().flat_map(|one| &one.new).map(|job| &job.queue).chain(batches);
+        if let Some(queue) = queues.find(|queue| !self.sees(Some(queue))) {
+            return Err(foreign_queue(queue.as_str()).into());
         }
         if let Some(reach) = self.reach() {
             return Ok(commands.into_iter().map(|command| reach.limit(command)).collect());

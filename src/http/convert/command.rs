@@ -82,18 +82,23 @@ pub fn add_one(id: JobId, request: wire::AddRequest) -> Command {
 /// The command that adds jobs. It is the oldest one that fits, so that a cluster with older servers refuses only the
 /// jobs that need a newer one.
 pub(crate) fn add(wanted: Vec<JobToAdd>) -> Command {
+    let modes = modes(&wanted);
+    let add = with_conditions(wanted);
+    if let Some(modes) = modes {
+        Command::AddUnique(Box::new(AddUnique { add, modes }))
+    } else if add.conditions.is_empty() && add.private.is_empty() {
+        Command::Add(Add { jobs: add.jobs })
+    } else {
+        Command::AddWith(add)
+    }
+}
+
+/// The jobs, their conditions, and the queues that they make private.
+pub(crate) fn with_conditions(wanted: Vec<JobToAdd>) -> AddWithConditions {
     let private = wanted.iter().filter(|wanted| wanted.is_private);
     let private: BTreeSet<QueueName> = private.map(|wanted| wanted.job.queue.clone()).collect();
-    let modes = modes(&wanted);
     let (jobs, conditions) = apart(wanted);
-    if let Some(modes) = modes {
-        let add = AddWithConditions { jobs, conditions, private };
-        Command::AddUnique(Box::new(AddUnique { add, modes }))
-    } else if conditions.is_empty() && private.is_empty() {
-        Command::Add(Add { jobs })
-    } else {
-        Command::AddWith(AddWithConditions { jobs, conditions, private })
-    }
+    AddWithConditions { jobs, conditions, private }
 }
 
 /// The mode of each job; `None` if no job has `unique`.

@@ -118,10 +118,25 @@ impl FinishedJobEvictor {
                 steps += self.evict(old, true).await;
             }
         }
+        if steps < JOBS_MAX {
+            self.evict_rows().await;
+        }
         if (1..JOBS_MAX).contains(&steps) {
             sleep(CAUGHT_UP_PAUSE).await;
         }
         steps > 0
+    }
+
+    /// Starts to evict one large child set, if finished jobs haven't freed enough. The results that a parent has yet to read go
+    /// last, when they would stop the results of all other jobs.
+    async fn evict_rows(&self) {
+        let pressure = self.pressure();
+        let set = |machine: &Machine| machine.state().set_to_evict(pressure >= Pressure::NoResults);
+        if pressure >= Pressure::NoAdds
+            && let Some(set) = self.replica.look(set)
+        {
+            self.propose(&Command::EvictRows(set)).await;
+        }
     }
 
     /// Returns the number of steps that the eviction took.

@@ -128,6 +128,8 @@ fn holdings(command: &Command) -> impl Iterator<Item = &LeaseRef> {
         | Command::Switch(_)
         | Command::TakeOver(_)
         | Command::Fire(_)
+        | Command::AddChildren(_)
+        | Command::EvictRows(_)
         | Command::MakeRoom(_)
         | Command::SetShortage(_)
         | Command::Within(_) => (None, &[][..]),

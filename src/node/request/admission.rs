@@ -99,6 +99,7 @@ impl PriorityLane {
             | Command::AddWith(_)
             | Command::AddUnique(_)
             | Command::AddTo(_)
+            | Command::AddChildren(_)
             | Command::Fire(_) => Self::Add,
             Command::Claim(_)
             | Command::ClaimWith(_)
@@ -129,6 +130,7 @@ impl PriorityLane {
             | Command::WorkerDown(_)
             | Command::Switch(_)
             | Command::TakeOver(_)
+            | Command::EvictRows(_)
             | Command::MakeRoom(_) => Self::Holder,
         }
     }

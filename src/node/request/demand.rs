@@ -13,6 +13,8 @@ use crate::{
 const SHORT_BYTES: usize = 256;
 /// About what a job takes beside its own texts, bytes.
 const JOB_BYTES: usize = 200;
+/// About what a child's row and its tag take beside the parent's id, bytes.
+const CHILD_BYTES: usize = 400;
 
 /// The step of a shortage from which a command is refused, as far as that is known without the state.
 pub(super) fn refused_from(command: &Command) -> Pressure {
@@ -50,6 +52,8 @@ pub(super) fn refused_from(command: &Command) -> Pressure {
         | Command::Send(_)
         | Command::Restart(_)
         | Command::MarkAttempt(..)
+        | Command::AddChildren(_)
+        | Command::EvictRows(_)
         | Command::MakeRoom(_) => Pressure::Full,
     }
 }
@@ -65,6 +69,7 @@ pub(super) fn may_save(command: &Command) -> bool {
             | Command::SignalWith { .. }
             | Command::Send(_)
             | Command::Restart(_)
+            | Command::AddChildren(_)
     )
 }
 
@@ -84,12 +89,16 @@ pub(super) fn refused_from_with(command: &Command, growth: Growth) -> Pressure {
         (Command::Restart(_), _) | (_, Growth::AwaitedInput { is_leased: false }) => {
             Pressure::NoWakeUps
         }
-        (_, Growth::EarlyInput) => Pressure::NoAdds,
+        (_, Growth::EarlyInput | Growth::Children { is_exempt: false }) => Pressure::NoAdds,
+        (_, Growth::Children { is_exempt: true }) => Pressure::NoResults,
         (_, Growth::Value | Growth::ReleasingWait { .. }) => Pressure::NoSaves,
         // The slots of the workers limit what these add to the state, but near the end the log has no space for them.
         (
             _,
-            Growth::Replacement | Growth::LeasedWait | Growth::AwaitedInput { is_leased: true },
+            Growth::Replacement
+            | Growth::ParentFlush
+            | Growth::LeasedWait
+            | Growth::AwaitedInput { is_leased: true },
         ) => Pressure::NoClaims,
     }
 }
@@ -174,6 +183,9 @@ fn extra_cost(command: &Command) -> ExtraCommandCost<'_> {
         Command::Heartbeat(beats) if beats.items.iter().any(|it| it.progress.is_some()) => {
             ExtraCommandCost::OptionalTexts
         }
+        Command::AddChildren(page) => ExtraCommandCost::Copies(
+            page.add.jobs.len() * (CHILD_BYTES + page.parent.as_str().len()),
+        ),
         Command::Operate(operation) => action_extra_cost(&operation.action),
         Command::Within(within) => extra_cost(&within.command),
         Command::Add(_)
@@ -207,6 +219,7 @@ fn extra_cost(command: &Command) -> ExtraCommandCost<'_> {
         | Command::Restart(_)
         | Command::MarkAttempt(..)
         | Command::Announce(_)
+        | Command::EvictRows(_)
         | Command::MakeRoom(_) => ExtraCommandCost::None,
     }
 }
@@ -350,6 +363,8 @@ mod tests {
             | Command::Send(_)
             | Command::Restart(_)
             | Command::MarkAttempt(..)
+            | Command::AddChildren(_)
+            | Command::EvictRows(_)
             | Command::MakeRoom(_) => Pressure::Full,
             Command::Within(within) => expected_step(&within.command),
             Command::Operate(operation) => expected_step_of_action(&operation.action),

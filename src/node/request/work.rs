@@ -58,7 +58,7 @@ pub(crate) struct EncodedCommands {
     pub(super) refused_from: Pressure,
     /// Whether a command has a long error or progress, which it can do without.
     pub(super) has_texts: bool,
-    /// Whether a command is a save, a wait, a signal, a message or a restart.
+    /// Whether a command is a save, a wait, a signal, a message, a restart or a page of children.
     pub(super) has_saves: bool,
     /// The bytes that the commands give to jobs beyond their own size.
     pub(super) copied_bytes: usize,
@@ -223,6 +223,7 @@ fn steps(command: &Command) -> usize {
         Command::AddWith(add) => steps_to_add(&add.jobs),
         Command::AddUnique(unique) => steps_to_add(&unique.add.jobs) + unique.modes.len(),
         Command::AddTo(add) => steps_to_add(std::slice::from_ref(&add.job)),
+        Command::AddChildren(page) => STEPS_TO_SAVE + steps_to_add(&page.add.jobs),
         Command::Claim(claim) => steps_to_claim(claim),
         Command::ClaimWith(with) => steps_to_claim(&with.claim),
         Command::Heartbeat(heartbeat) => heartbeat.items.len(),
@@ -249,6 +250,7 @@ fn steps(command: &Command) -> usize {
         | Command::Cancel(_)
         | Command::CancelLate(_)
         | Command::Announce(_)
+        | Command::EvictRows(_)
         | Command::WorkerDown(_)
         | Command::Switch(_)
         | Command::TakeOver(_) => 1,

@@ -7,11 +7,11 @@ use std::{collections::BTreeSet, sync::Arc};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::{
-    Add, AddToExistingQueue, AddUnique, AddWithConditions, Announcement, AttemptMark, Cancel,
-    CancelByToken, Change, Command, CommandReply, Complete, CompleteUnique, CompleteWithConditions,
-    Fail, Heartbeat, JobId, LeaseRef, NewJob, PauseShare, QueueName, QueuePattern, Rejection,
-    Release, ReleaseWithDetails, Restart, Save, SendMessage, SetLease, Signal, State, Wait,
-    WorkerId, WorkflowWait, model::chain, state::FoundJobOrTombstone,
+    Add, AddChildren, AddToExistingQueue, AddUnique, AddWithConditions, Announcement, AttemptMark,
+    Cancel, CancelByToken, Change, Command, CommandReply, Complete, CompleteUnique,
+    CompleteWithConditions, Fail, Heartbeat, JobId, LeaseRef, NewJob, PauseShare, QueueName,
+    QueuePattern, Rejection, Release, ReleaseWithDetails, Restart, Save, SendMessage, SetLease,
+    Signal, State, Wait, WorkerId, WorkflowWait, model::chain, state::FoundJobOrTombstone,
 };
 
 /// The queues that a token is limited to.
@@ -159,6 +159,8 @@ fn about_single_jobs<'de, D: Deserializer<'de>>(source: D) -> Result<Command, D:
         Restart(Box<Restart>),
         MarkAttempt(LeaseRef, AttemptMark),
         Announce(Announcement),
+        AddChildren(Box<AddChildren>),
+        EvictRows(ForbiddenCommand),
     }
 
     Ok(match RestrictedCommandDef::deserialize(source)? {
@@ -189,5 +191,6 @@ fn about_single_jobs<'de, D: Deserializer<'de>>(source: D) -> Result<Command, D:
         RestrictedCommandDef::Restart(it) => Command::Restart(it),
         RestrictedCommandDef::MarkAttempt(holding, mark) => Command::MarkAttempt(holding, mark),
         RestrictedCommandDef::Announce(it) => Command::Announce(it),
+        RestrictedCommandDef::AddChildren(it) => Command::AddChildren(it),
     })
 }

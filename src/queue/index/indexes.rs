@@ -10,6 +10,7 @@ use crate::{
     ScheduleName, State, Token, TokenName, TokenRecord, WallMs, WorkerId,
     index::{
         by_number::JobMap,
+        children::ChildIndex,
         counts::Counts,
         dependent_counts::DependentCounts,
         garbage::DeferredDrops,
@@ -48,6 +49,7 @@ pub(crate) struct Indexes {
     pub(crate) timers: Timers,
     pub(crate) counts: Counts,
     pub(crate) dependents: Dependents,
+    pub(crate) children: ChildIndex,
     pub(crate) groups: Groups,
     pub(crate) bounds: LimitedQueues,
     pub(crate) memories: OperationExpiries,
@@ -68,7 +70,7 @@ pub(crate) struct Indexes {
     /// The grants that each claim got. Different claims may have the same key, so callers must compare the worker and the
     /// request id of the attempt. A token is kept as its distance from the job's number, which the grants of a claim often share.
     claims: KeyedJobSet<(ClaimRequestHash, u64)>,
-    /// The size of all jobs, kept results, queues, workers, operations, merged adds, times of shares, schedules and access tokens.
+    /// The size of all jobs, child sets, kept results, queues, workers, operations, merged adds, times of shares, schedules and access tokens.
     pub(crate) size: StateFootprint,
     /// The length of all stored payloads, bytes.
     pub(crate) stored_bytes: u64,
@@ -116,6 +118,17 @@ impl Indexes {
         indexes.size += state.lost_dependencies.keys().map(lost_dependency).sum();
         indexes.size += state.schedules.values().map(Schedule::weigh).sum();
         indexes.size += state.access.tokens().map(TokenRecord::weigh).sum();
+        for (parent, family) in &state.families {
+            indexes.children.enter(*parent, family);
+            indexes.size += family.weigh();
+        }
+        for (key, row) in &state.rows {
+            indexes
+                .children
+                .rows
+                .extend(state.jobs.contains_key(row.job).then_some((row.job, *key)));
+            indexes.size += row.weigh();
+        }
         for worker in state.workers.values() {
             indexes.last_seen.enter(worker);
             indexes.size += worker.weigh();

@@ -3,6 +3,7 @@
 pub(crate) mod bit_set;
 pub(crate) mod by_name;
 pub(crate) mod by_number;
+pub(crate) mod children;
 pub(crate) mod counts;
 pub(crate) mod dense_set;
 pub(crate) mod dependent_counts;

@@ -104,6 +104,9 @@ impl State {
         if moves || change.delay.is_some() {
             self.restart_age(number);
         }
+        if restarts {
+            self.reopen_sets(number, changes);
+        }
     }
 
     /// The entry for a job's history. `None` if the change changes nothing.
@@ -140,6 +143,7 @@ impl State {
         let moves_to = change.queue.as_ref().filter(|queue| **queue != job.attributes.queue);
         if let Some(queue) = moves_to {
             self.check_deadlock(job.number, queue, "queue")?;
+            self.check_child_move(job.number, queue)?;
         }
         if state.is_terminal() {
             return Ok(());
@@ -225,6 +229,7 @@ impl State {
         self.indexes.timers.dead_letters.note_queue(&queue, exists);
         if queue != before {
             self.drop_if_gone(&before);
+            self.follow_child_move(number, &queue);
         }
         self.rev.0 += 1;
         let job = self.job_numbered(number);

@@ -107,6 +107,7 @@ impl State {
             }
         });
         self.restart_age(number);
+        self.reopen_sets(number, changes);
     }
 
     /// The move of version 6. It erases the settings that the mark now suspends.

@@ -203,7 +203,7 @@ impl State {
     }
 
     /// Checks that no queue gets too many different `needs`. The limit bounds the cost of claims.
-    fn check_distinct_needs(
+    pub(super) fn check_distinct_needs(
         &self,
         checked: &ValidatedJobs,
         merges: &BTreeMap<u32, u64>,
@@ -503,6 +503,15 @@ impl ValidatedJobs {
     /// Makes the jobs local.
     pub(crate) fn local(self) -> Self {
         Self { are_local: true, ..self }
+    }
+
+    /// Checks that each job has its own new id, which is also not `other`.
+    pub(super) fn check_are_new(&self, other: &JobId) -> Result<(), Rejection> {
+        let mut jobs = (0..).zip(&self.jobs).zip(&self.new);
+        match jobs.find(|((_, job), hash)| hash.is_none() || job.id == *other) {
+            Some(((index, job), _)) => Err(Rejection::JobIdConflict { job: job.id.clone(), index }),
+            None => Ok(()),
+        }
     }
 
     fn has_new(&self) -> bool {

@@ -118,14 +118,17 @@ impl State {
             || !self.rate_changes.is_empty()
             || self.indexes.dependents.is_behind()
             || !self.indexes.bounds.purging.is_empty()
+            || self.indexes.children.is_behind()
     }
 
     #[cold]
     fn continue_work(&mut self, changes: &mut Vec<Change>) -> bool {
         self.end_session(changes)
+            || self.cancel_next_child(changes)
             || self.settle_dependent(changes)
             || self.clear_next(changes)
             || self.update_next_share(changes)
+            || self.sweep_next_row(changes)
     }
 
     /// Handles the first deadline that has passed. `false` if there is none.
@@ -139,6 +142,7 @@ impl State {
         }
         match due {
             TimerKind::Lease => self.lose_lease(number, AttemptEnd::Expired, changes),
+            TimerKind::Wake if self.is_batch(number) => self.abandon_batch(number, changes),
             TimerKind::Wake => self.wake(number, changes),
             TimerKind::Expiry if self.outlives(number) => {}
             TimerKind::Expiry => self.expire(number, changes),
@@ -241,6 +245,10 @@ impl State {
     /// Removes a finished job from the state.
     pub(crate) fn remove_finished(&mut self, number: JobNumber) {
         self.drop_saved(number);
+        if !self.families.is_empty() {
+            self.drop_sets(number, |_| true);
+            self.indexes.children.rows.remove(&number);
+        }
         let Some(job) = self.jobs.remove(number) else { return };
         self.indexes.remove(&job);
         self.forget_lost_of(&job);

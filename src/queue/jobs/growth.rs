@@ -2,7 +2,9 @@
 
 use crate::{
     Command, Job, JobId, JobState, LeaseRef, SHORT_SIGNAL_BYTES, Save, SaveTarget, SavedState,
-    Signal, State, Wait, WaitStatus, WorkflowWait, jobs::mailbox::signal_key, model::chain,
+    Signal, State, Wait, WaitStatus, WorkflowWait,
+    jobs::mailbox::signal_key,
+    model::{chain, children::ChildSet},
     state::FoundJobOrTombstone,
 };
 
@@ -29,6 +31,13 @@ pub enum Growth {
     },
     /// Any other signal or message.
     EarlyInput,
+    /// New children.
+    Children {
+        /// Whether their parent can't go on without them, because it has no unfinished child.
+        is_exempt: bool,
+    },
+    /// An unsaved outcome of a parent, which can't release its slot to its children before it has saved it.
+    ParentFlush,
 }
 
 impl State {
@@ -48,11 +57,28 @@ impl State {
             |it: &LeaseRef| find(&it.job).filter(|job| job.lease_under(it.token).is_some());
         let recipient = |id: &JobId| find(id).filter(|job| job.check_receptive().is_ok());
         let exchange = |holding: &LeaseRef, bytes: usize, deleted: fn(&SavedState) -> usize| {
-            let deleted_bytes = leased(holding)?.saved().map_or(0, |saved| deleted(saved));
-            Some(if bytes > deleted_bytes { Growth::Value } else { Growth::None })
+            let job = leased(holding)?;
+            let deleted_bytes = job.saved().map_or(0, |saved| deleted(saved));
+            let sets = self.families.get(&job.number).into_iter().flat_map(|it| it.live());
+            let row_bytes: u64 = sets.map(ChildSet::evictable_bytes).sum();
+            Some(if bytes as u64 > deleted_bytes as u64 + row_bytes {
+                Growth::Value
+            } else {
+                Growth::None
+            })
         };
         Some(match command.inner() {
-            Command::Save(save) => save_growth(leased(&save.holding)?.as_ref(), save),
+            Command::Save(save) => {
+                let job = leased(&save.holding)?;
+                let family = self.families.get(&job.number).filter(|_| job.has_unsaved_outcomes());
+                match save_growth(&job, save) {
+                    Growth::Value if family.is_some_and(|it| it.live().any(|set| !set.is_read)) => {
+                        Growth::ParentFlush
+                    }
+                    growth => growth,
+                }
+            }
+            Command::AddChildren(page) => self.page_growth(page)?,
             Command::Wait(wait) => self.wait_growth(leased(&wait.holding)?.as_ref(), wait, None),
             Command::WaitWith(it) => {
                 self.wait_growth(leased(&it.wait.holding)?.as_ref(), &it.wait, Some(it))
@@ -86,6 +112,7 @@ impl State {
         // A workflow polls for as long as a shortage keeps it in its slot, which must not use the log's last space.
         let is_free = |released: bool| if wait.keeps_lease { workflow.is_none() } else { released };
         if workflow.is_some_and(|call| mailbox.next_message(call, deadline).is_some())
+            || !wait.keeps_lease && self.set_named(job.number, &wait.name).is_some()
             || known.is_some_and(|it| {
                 is_free(it.released.is_some()) || it.status(now) != WaitStatus::Waiting
             })

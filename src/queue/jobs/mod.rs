@@ -4,6 +4,7 @@ mod add_to;
 mod age;
 pub(crate) mod bulk;
 pub(crate) mod changes;
+pub(crate) mod children;
 mod content;
 pub(crate) mod dead_letter_moves;
 pub(crate) mod dead_letters;

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     CallEffect, Change, CommandReply, Delay, Job, JobId, JobMarks, JobNumber, JobState,
     OnDependencyFailure, RETRY_MAX, Rejection, RetryJobs, SavedRefusal, State, Version,
+    WAIT_TIMEOUT_MS_MAX,
     jobs::dependency,
     model::job::{JobRelations, Phase, WakeTime},
     state::FoundJobOrTombstone,
@@ -69,7 +70,11 @@ impl State {
         if self.is_waiting_dead_letter(id) {
             return self.check_move_back(id).map(|(number, ..)| number);
         }
-        self.check_put_back(id, dependencies)
+        let number = self.check_put_back(id, dependencies)?;
+        if self.is_batch(number) {
+            return Err(self.current(self.job_numbered(number)).refusal(SavedRefusal::IsBatch));
+        }
+        Ok(number)
     }
 
     /// Whether a retry that says where the job resumes moves it back. A dead letter can't save steps where it is.
@@ -93,6 +98,9 @@ impl State {
         }
         if !job.state().is_terminal() {
             return Err(Rejection::WrongState { job: id.clone(), state: job.state() });
+        }
+        if let Some(reason) = self.family_refusal(&job) {
+            return Err(job.refusal(reason));
         }
         self.existing(&job.attributes.queue)?;
         if dependencies == Dependencies::Await
@@ -150,7 +158,9 @@ impl State {
             Dependencies::Ignore => RetriedDependencies::default(),
         };
         let run_at = job.phase.kept_delay().or(job.phase.run_at()).filter(|at| *at > self.wall);
-        let phase = if unmet.is_empty() {
+        let phase = if self.is_batch(number) {
+            self.phase_after(Delay::For(WAIT_TIMEOUT_MS_MAX))
+        } else if unmet.is_empty() {
             run_at.map(WakeTime::Wall).map_or(Phase::Pending, Phase::Scheduled)
         } else if self.waits_for_failed(job) {
             run_at.map_or(Phase::PutBack, Phase::PutBackUntil)
@@ -170,6 +180,7 @@ impl State {
             }
         });
         self.restart_age(number);
+        self.reopen_sets(number, changes);
     }
 
     /// The dependency because of which a retry of this job is refused, if any.

@@ -37,7 +37,10 @@ impl State {
                 return;
             }
             let job = self.job_numbered(number);
-            if self.gone_dependency(job).is_some() || job.has_unsaved_outcomes() {
+            if self.gone_dependency(job).is_some()
+                || job.has_unsaved_outcomes()
+                || self.family_refusal(job).is_some()
+            {
                 skipped_dependencies += job.depends_on().len().max(1);
                 if skipped_dependencies > SKIPPED_DEPENDENCIES_MAX {
                     search.next = Some(JobNumber(number.0 + 1));

@@ -1,6 +1,6 @@
 //! Saves a job's steps and checkpoints, and forgets them (guarantees, S32). `waits.rs` has waits and signals.
 
-use std::{mem, sync::Arc};
+use std::{collections::BTreeSet, mem, sync::Arc};
 
 use crate::{
     CallEffect, Change, Checkpoint, CommandReply, Dependencies, FREE_ATTEMPTS_MAX, Job, JobId,
@@ -194,12 +194,14 @@ impl State {
     ) -> Result<CommandReply, Rejection> {
         let number = self.check_retry_from(id, dependencies)?;
         let first = self.can_forget(id, from)?;
+        self.edit_sets(number, |set| set.unhandled_in = None);
         if self.is_waiting_dead_letter(id) {
             self.move_back(id, None, changes)?;
         } else {
             self.put_back(number, dependencies, changes);
         }
         if self.job_numbered(number).saved().is_some() {
+            let mut waits = BTreeSet::new();
             self.edit_saved(number, |saved| {
                 saved.steps.retain(|step| step.sequence < first);
                 saved.waits.retain(|wait| wait.sequence < first);
@@ -207,12 +209,13 @@ impl State {
                     .checkpoint
                     .take_if(|it| it.sequence >= first && it.sequence != RESTART_SEQUENCE);
                 saved.compact();
-                let waits = saved.waits.iter().map(|wait| wait.name.clone()).collect();
+                waits.extend(saved.waits.iter().map(|wait| wait.name.clone()));
                 saved.edit_workflow(|workflow| {
                     workflow.errors.retain(|error| error.sequence < first);
                     workflow.keep_receives(&waits);
                 });
             });
+            self.drop_sets(number, |name| !waits.contains(name));
         }
         Ok(CommandReply::Retried { once: CallEffect::First, jobs: vec![id.clone()] })
     }

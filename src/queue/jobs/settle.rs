@@ -312,6 +312,7 @@ impl State {
         match number {
             _ if state == JobState::Cancelled => Ok(CommandReply::Cancelled(CallEffect::Duplicate)),
             Some(number) if !state.is_terminal() => {
+                self.check_cascade(self.job_numbered(number))?;
                 self.cancel_job(number, changes);
                 Ok(CommandReply::Cancelled(CallEffect::First))
             }
@@ -335,7 +336,9 @@ impl State {
             && job.attempt_under(*token).is_some()
         {
             // The reply is the same in every state, because the caller may have no access to the dead-letter queue.
-            if let Some(number) = (!job.state().is_terminal()).then_some(job.number) {
+            if let Some(number) = (!job.state().is_terminal() && self.check_cascade(&job).is_ok())
+                .then_some(job.number)
+            {
                 self.cancel_job(number, changes);
             }
             return Ok(CommandReply::Cancelled(CallEffect::First));
@@ -343,7 +346,9 @@ impl State {
         match self.find(id).filter(|kept| kept.queue() == Some(&cancel.queue)) {
             Some(FoundJobOrTombstone::Job(job))
                 if job.attempt_under(*token).is_some()
-                    && (job.state().is_terminal() || !self.indexes.dependents.awaits(id)) => {}
+                    && (job.state().is_terminal()
+                        || !self.indexes.dependents.awaits(id)
+                            && self.set_of_child(job.number).is_none()) => {}
             _ => return Err(Rejection::JobNotFound { job: id.clone() }),
         }
         self.cancel(&Cancel { job: id.clone() }, changes)

@@ -57,6 +57,7 @@ impl State {
         let number = self.leased_job(holding)?;
         let (job, now) = (self.job_numbered(number), self.promised_clock());
         let receive = workflow.filter(|it| !it.topics.is_empty());
+        let set = self.check_set_wait(job, name, receive.is_some())?;
         if let Some(known) = &known
             && known.status(now) != WaitStatus::Waiting
             && (known.is_read || job.check_writable().is_err() && receive.is_none())
@@ -113,6 +114,9 @@ impl State {
         } else {
             self.rev.0 += 1;
         }
+        if let Some(set) = set.filter(|_| status != WaitStatus::Waiting) {
+            self.read_set(set, status);
+        }
         if status != WaitStatus::Waiting && workflow.is_some() {
             self.note_outcome(number);
         }
@@ -138,6 +142,9 @@ impl State {
         }
         let job = self.recipient(&id)?;
         let known = job.saved().and_then(|saved| saved.wait(&name));
+        if self.set_named(job.number, &name).is_some() {
+            return Err(job.refusal(SavedRefusal::IsSet));
+        }
         if job.workflow().receive(&name).is_some() {
             return Err(job.refusal(SavedRefusal::IsReceive));
         }

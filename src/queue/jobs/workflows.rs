@@ -132,11 +132,12 @@ impl State {
             AttemptMark::Unsaved(true) => job.flag_last_attempt(AttemptFlags::UNSAVED),
             AttemptMark::Unsaved(false) => job.unflag_last_attempt(AttemptFlags::UNSAVED),
             AttemptMark::Forget(names) => {
-                let names: BTreeSet<_> = names.iter().collect();
+                let mut names: BTreeSet<_> = names.iter().collect();
                 let workflow = job.saved_mut().and_then(|saved| saved.workflow.as_mut());
                 for error in workflow.into_iter().flat_map(|it| &mut Arc::make_mut(it).errors) {
-                    error.unhandled_in = names.contains(&error.name).then_some(holding.token);
+                    error.unhandled_in = names.remove(&error.name).then_some(holding.token);
                 }
+                self.mark_unhandled_sets(number, holding.token, &names);
             }
         }
         Ok(reply)
@@ -156,6 +157,7 @@ impl State {
         if value.len() > SAVED_VALUE_BYTES_MAX {
             return Err(job.refusal(SavedRefusal::OverLimit));
         }
+        self.forget_sets(number);
         self.edit_saved(number, |saved| {
             let receives: BTreeSet<_> =
                 saved.workflow().receives.iter().map(|it| &it.name).collect();

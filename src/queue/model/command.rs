@@ -11,12 +11,12 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    AttemptMark, AuditRecord, Capacity, Conditions, CreateToken, Dependencies, GroupName, JobId,
-    JobNumber, JobState, MissedRunPolicy, NAME_DEFAULT, OnDuplicate, OverlapPolicy,
-    PRIORITY_DEFAULT, Payload, QueueName, Recurrence, RequestId, Restart, RestrictedCommand, Save,
-    ScheduleName, SecretHash, SendMessage, SetNotes, SetPlacement, SetRetryPolicy, SetShareLimits,
-    ShareName, Signal, Stamp, StepName, Token, TokenName, Version, Wait, WallMs, WorkType,
-    WorkerId, WorkflowWait,
+    AddChildren, AttemptMark, AuditRecord, Capacity, Conditions, CreateToken, Dependencies,
+    GroupName, JobId, JobNumber, JobState, MissedRunPolicy, NAME_DEFAULT, OnDuplicate,
+    OverlapPolicy, PRIORITY_DEFAULT, Payload, QueueName, Recurrence, RequestId, Restart,
+    RestrictedCommand, Save, ScheduleName, SecretHash, SendMessage, SetId, SetNotes, SetPlacement,
+    SetRetryPolicy, SetShareLimits, ShareName, Signal, Stamp, StepName, Token, TokenName, Version,
+    Wait, WallMs, WorkType, WorkerId, WorkflowWait,
 };
 
 /// One entry of the log: the commands that waited when the leader proposed it, and the leader's clocks. An entry
@@ -108,6 +108,10 @@ pub enum Command {
     MarkAttempt(LeaseRef, AttemptMark),
     /// A worker reports its concurrency, or that it has stopped.
     Announce(Announcement),
+    /// Adds a page of a job's children, or of a batch.
+    AddChildren(Box<AddChildren>),
+    /// Removes the completed rows of a child set. The leader proposes it in a shortage.
+    EvictRows(SetId),
 }
 
 impl Command {

@@ -3,6 +3,7 @@
 pub(crate) mod attributes;
 pub(crate) mod backoff;
 pub(crate) mod chain;
+pub(crate) mod children;
 pub(crate) mod command;
 pub(crate) mod conditions;
 pub(crate) mod ids;

@@ -162,7 +162,7 @@ pub enum CommandReply {
         /// The added jobs.
         jobs: Vec<JobId>,
     },
-    /// The reply to [`crate::Command::MakeRoom`]: how many steps it took. 0 if nothing was left to remove.
+    /// The reply to [`crate::Command::MakeRoom`] and [`crate::Command::EvictRows`]: the steps that it took; 0 if it removed nothing.
     RoomMade(u32),
     /// The reply to the actions that create or revoke an access token, or close or open the cluster.
     AccessChanged(CallEffect),
@@ -210,6 +210,17 @@ pub enum CommandReply {
     Announced,
     /// The reply to [`crate::Action::SetRetention`].
     RetentionSet(CallEffect),
+    /// The reply to [`crate::Command::AddChildren`].
+    ChildrenAdded {
+        /// Whether this call changed the set.
+        once: CallEffect,
+        /// The set's total. A replay may have sent another.
+        total: u32,
+        /// The number of added children: the offset of the next page.
+        added: u32,
+        /// The set's digest.
+        digest: Option<Arc<str>>,
+    },
 }
 
 /// Whether this call or an earlier one had the effect.

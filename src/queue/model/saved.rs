@@ -85,7 +85,7 @@ pub enum WaitStatus {
     TimedOut,
 }
 
-/// The reason why a job's saved values rule out a command.
+/// The reason why a job's saved values or child sets rule out a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum SavedRefusal {
     /// The checkpoint doesn't follow the last one, which has this number.
@@ -110,6 +110,24 @@ pub enum SavedRefusal {
     MailboxClosed,
     /// The job ended with unsaved outcomes, so a retry must say where it resumes.
     UnsavedOutcomes,
+    /// A signal or a receive has the name of a child set.
+    IsSet,
+    /// A child set has the name of another wait or of a signal.
+    NotASet,
+    /// The set that the job would wait for lacks children.
+    PartlyAdded,
+    /// The set has another total or digest.
+    OtherItems,
+    /// The batch has finished, so it takes no more children.
+    BatchEnded,
+    /// A batch can only retry its unsuccessful children.
+    IsBatch,
+    /// The job is a child that has completed.
+    ChildCompleted,
+    /// The job's parent has read its outcome.
+    ChildRead,
+    /// The cancellation would reach descendants in queues that the access token isn't for.
+    ForeignChildren,
 }
 
 /// Everything that a job has saved. Copies of the job share it. Opaque to other crates.
@@ -165,7 +183,7 @@ pub(crate) struct WaitRecord {
     pub(crate) name: StepName,
     /// `None` until the job reaches the wait.
     pub(crate) deadline: Option<ClockMs>,
-    /// The hash of the signal's value, which identifies repeats after the value is dropped. 0 for a message.
+    /// The hash of the signal's value, which identifies repeats after the value is dropped. 0 for a message or a child set.
     pub(crate) signal: Option<u64>,
     /// The last attempt that this wait released.
     pub(crate) released: Option<Token>,

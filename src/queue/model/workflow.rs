@@ -68,7 +68,7 @@ pub struct Restart {
 pub enum AttemptMark {
     /// Whether the job has acted on outcomes that a shortage kept it from saving.
     Unsaved(bool),
-    /// A retry forgets the errors of these steps, because the job hasn't acted on them.
+    /// A retry forgets the errors of these steps and the outcomes of these child sets, because the job hasn't acted on them.
     Forget(Vec<StepName>),
 }
 

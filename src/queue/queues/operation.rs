@@ -251,6 +251,7 @@ impl CommandReply {
             | Self::Waited { once, .. }
             | Self::Signalled(once)
             | Self::AddedTo { once, .. }
+            | Self::ChildrenAdded { once, .. }
             | Self::OnSchedule { once, .. } => *once = CallEffect::Duplicate,
             Self::Added(_)
             | Self::Claimed(_)

@@ -125,8 +125,10 @@ impl State {
         // In a queue that isn't private, any worker would run the job again.
         match target.filter(|target| self.indexes.ready.is_private(target)) {
             None => usual,
-            // Whoever completes a dead letter only throws it away. That must not start the jobs that wait for it.
+            // Whoever completes a dead letter only throws it away. That must not start the jobs that wait for it, nor count
+            // as a child's success.
             Some(_) if self.indexes.dependents.awaits(&job.id) => RetryDecision::Fails,
+            Some(_) if self.set_of_child(job.number).is_some() => RetryDecision::Fails,
             // This limit bounds the work of each claim.
             Some(target) if self.check_needs(job, target).is_err() => RetryDecision::Fails,
             Some(target) => RetryDecision::Moves(target.clone()),

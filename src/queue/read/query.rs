@@ -500,7 +500,7 @@ impl State {
     }
 
     /// The result of a job that left before the end of its retention, as long as the result is kept.
-    fn result_of(&self, tombstone: TombstoneNumber) -> Option<Bytes> {
+    pub(super) fn result_of(&self, tombstone: TombstoneNumber) -> Option<Bytes> {
         self.remains.get(&tombstone)?.result.clone()
     }
 

@@ -5,9 +5,9 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Checkpoint, ClockMs, JobId, JobState, LeaseRef, Message, NamedValue, QueueName, Rejection,
-    SavedState, State, StepError, StepName, Token, WAIT_TIMEOUT_MS_MAX, WaitStatus, WallMs,
-    WorkflowState, model::workflow::NO_WORKFLOW, state::FoundJobOrTombstone,
+    Checkpoint, ChildCounts, ClockMs, Family, JobId, JobState, LeaseRef, Message, NamedValue,
+    QueueName, Rejection, SavedState, State, StepError, StepName, Token, WAIT_TIMEOUT_MS_MAX,
+    WaitStatus, WallMs, WorkflowState, model::workflow::NO_WORKFLOW, state::FoundJobOrTombstone,
 };
 
 /// What a job has saved, at one moment. Taking it costs O(1).
@@ -28,6 +28,7 @@ pub struct SavedView {
     saved: Option<Arc<SavedState>>,
     /// Also for a completed job, which keeps the names of its waits.
     history: Option<Arc<SavedState>>,
+    family: Option<Arc<Family>>,
     last_token: Option<Token>,
     now: (ClockMs, WallMs),
 }
@@ -51,6 +52,8 @@ pub struct WaitView<'a> {
     pub is_sleep: bool,
     /// Whether a worker has got the signal or the timeout.
     pub is_read: bool,
+    /// The numbers of the children, if it is the wait of a child set.
+    pub children: Option<ChildCounts>,
 }
 
 /// The last error of a step, and what follows it.
@@ -105,6 +108,11 @@ impl SavedView {
         Some((&wait.name, wait.is_sleep))
     }
 
+    /// The name and the counts of the job's newest child set.
+    pub fn newest_set(&self) -> Option<(&StepName, ChildCounts)> {
+        self.family.as_ref()?.live().next_back().map(|set| (&set.name, set.counts))
+    }
+
     /// How often the job has restarted.
     pub fn restarts(&self) -> u64 {
         self.workflow().restarts
@@ -154,6 +162,7 @@ impl SavedView {
             .map(|it| (&it.name, (&*it.value, None)))
             .chain(messages)
             .collect();
+        let mut sets = self.family.iter().flat_map(|it| it.live()).peekable();
         self.saved.iter().flat_map(|saved| &saved.waits).map(move |wait| {
             let status = wait.status(self.now.0);
             let until =
@@ -168,6 +177,7 @@ impl SavedView {
                 until,
                 is_sleep: wait.is_sleep,
                 is_read: wait.is_read,
+                children: sets.next_if(|set| set.name == wait.name).map(|set| set.counts),
             }
         })
     }
@@ -198,6 +208,7 @@ impl State {
                 .filter(|job| job.state() != JobState::Completed)
                 .and_then(|job| job.saved().cloned()),
             history: job.and_then(|job| job.saved().cloned()),
+            family: job.and_then(|job| self.families.get(&job.number).cloned()),
             step_attempts: job.map_or(0, |job| self.step_attempts(job)),
             dropped_messages: job.map_or(0, |job| job.workflow().dropped_messages),
             last_token: job.and_then(|job| job.last_token()),

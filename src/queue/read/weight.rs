@@ -15,14 +15,15 @@ use std::{
 };
 
 use crate::{
-    AddedJob, Claim, CommandReply, ConditionState, Edit, EditedField, GroupName, Job, JobId,
-    KEY_BYTES_MAX, MergedAdd, MergedId, Need, Needs, Notes, OperationRecord, QueueName,
+    AddedJob, ChildRow, Claim, CommandReply, ConditionState, Edit, EditedField, Family, GroupName,
+    Job, JobId, KEY_BYTES_MAX, MergedAdd, MergedId, Need, Needs, Notes, OperationRecord, QueueName,
     QueueRecord, Recurrence, RetainedResult, RetentionRecord, RetryPolicy, SavedState, Schedule,
     ShareName, State, TokenRecord, Version, WorkerRecord, WorkflowState,
     index::{indexes::Indexes, ready::ShareKey},
     jobs::shortage::SHORT_ERROR_BYTES,
     model::{
         attributes::SharedAttributes,
+        children::ChildSet,
         job::{Attempt, AttemptFlags, JobRelations, OptionalFields, WorkerOutput},
     },
     queues::{purge::Purge, share_limits::Share},
@@ -89,6 +90,10 @@ pub(crate) const TOMBSTONE_RUN: StateFootprint = size(40, 16);
 /// With the most earlier periods.
 const RETENTION: StateFootprint = size(0, 300);
 const REMAINS: StateFootprint = size(170, 41);
+/// With its entries in the indexes of sweeps and of open sets.
+const FAMILY: StateFootprint = size(230, 41);
+const CHILD_SET: StateFootprint = size(190, 100);
+const CHILD_ROW: StateFootprint = size(210, 68);
 const LOST_DEPENDENCY: StateFootprint = size(80, 24);
 const QUEUE: StateFootprint = size(650, 174);
 const RETRY_POLICY: StateFootprint = size(150, 48);
@@ -123,6 +128,7 @@ const QUEUE_WITH_READY_JOBS_BYTES: usize = 560;
 const GROUP_BYTES: usize = 150;
 const UNMET_DEPENDENCY_BYTES: usize = 40;
 const NEEDED_JOB_BYTES: usize = 52;
+const LIVE_CHILD_BYTES: usize = 60;
 const SCHEDULE_UNDER_WAY_BYTES: usize = 340;
 /// A worker or a session that holds jobs.
 const HOLDER_BYTES: usize = 280;
@@ -231,6 +237,7 @@ impl Indexes {
             + GROUP_BYTES * self.groups.len()
             + UNMET_DEPENDENCY_BYTES * self.dependents.len()
             + NEEDED_JOB_BYTES * self.needed.len()
+            + LIVE_CHILD_BYTES * self.children.rows.len()
             + SCHEDULE_UNDER_WAY_BYTES * self.unfinished_runs.len()
             + HOLDER_BYTES * (self.holders.len() + self.sessions.len())
             + LOAD_BYTES * self.loads.len()
@@ -345,6 +352,34 @@ impl EstimateFootprint for WorkflowState {
             + MESSAGE_KEY * self.keys.len()
             + LISTED * self.awaited_topics().len()
             + text(self.bytes.total())
+    }
+}
+
+impl EstimateFootprint for Family {
+    fn weigh(&self) -> StateFootprint {
+        let kind = texts([self.kind.0.as_str(), self.kind.1.as_str()]);
+        FAMILY + kind + self.sets.iter().map(ChildSet::weigh).sum()
+    }
+}
+
+impl EstimateFootprint for ChildSet {
+    fn weigh(&self) -> StateFootprint {
+        let queues = LISTED * self.queues.len() + texts(self.queues.iter().map(QueueName::as_str));
+        CHILD_SET + texts([self.name.as_str()]) + texts(self.digest.as_deref()) + queues
+    }
+}
+
+impl ChildSet {
+    /// About the memory of the rows with a completed child, bytes.
+    pub(crate) fn evictable_bytes(&self) -> u64 {
+        self.result_bytes.saturating_add(CHILD_ROW.memory as u64 * u64::from(self.completed_rows))
+    }
+}
+
+impl EstimateFootprint for ChildRow {
+    fn weigh(&self) -> StateFootprint {
+        let outcome = text(self.text.as_ref().map_or(0, bytes::Bytes::len));
+        CHILD_ROW + texts([self.id.as_str(), self.queue.as_str()]) + outcome
     }
 }
 

@@ -3,9 +3,12 @@
 use std::sync::Arc;
 
 use crate::{
-    AttemptEnd, ClockMs, Job, JobId, JobNumber, JobState, Needs, QueueName, ShareName, State,
-    StepName, WallMs, WorkType, WorkerId,
-    model::job::{ClaimOrderKey, Phase},
+    AttemptEnd, ChildCounts, ClockMs, Job, JobId, JobNumber, JobState, Needs, QueueName, ShareName,
+    State, StepName, WallMs, WorkType, WorkerId,
+    model::{
+        job::{ClaimOrderKey, Phase},
+        saved::WaitRecord,
+    },
     read::saved::wall_time,
 };
 
@@ -77,6 +80,15 @@ pub enum WaitReason {
         is_sleep: bool,
         /// The topics, if the job waits for a message instead.
         topics: Vec<StepName>,
+    },
+    /// The job waits for a set of children.
+    Children {
+        /// The name of the set.
+        name: StepName,
+        /// The numbers of its children.
+        counts: ChildCounts,
+        /// The time of the timeout, or at which a batch with missing children fails.
+        until: Option<WallMs>,
     },
     /// The job waits for its dependencies.
     Dependencies {
@@ -218,18 +230,16 @@ impl State {
             Phase::Ended(_) => return vec![WaitReason::Ended],
             Phase::Scheduled(wake) => obstacles.push(match job.current_wait() {
                 None => WaitReason::Delayed { run_at: wake.run_at() },
-                Some(wait) => WaitReason::Signal {
-                    name: wait.name.clone(),
-                    until: wall_time(wait.deadline, (self.promised_clock(), self.wall)),
-                    is_sleep: wait.is_sleep,
-                    topics: job.workflow().topics_of(&wait.name).to_vec(),
-                },
+                Some(wait) => self.reason_of_wait(job, wait),
             }),
             Phase::Blocked(_) | Phase::PutBack | Phase::PutBackUntil(_) => {
                 obstacles.push(self.dependencies_of(job));
                 obstacles.extend(job.phase.run_at().map(|run_at| WaitReason::Delayed { run_at }));
             }
             _ => {}
+        }
+        if self.is_batch(job.number) {
+            return obstacles; // No worker claims it, so no limit applies.
         }
         obstacles.extend(self.group_of(job));
         obstacles.extend(self.limits_of(&job.attributes.queue));
@@ -238,6 +248,17 @@ impl State {
             obstacles.extend(self.turn_of(job));
         }
         obstacles
+    }
+
+    fn reason_of_wait(&self, job: &Job, wait: &WaitRecord) -> WaitReason {
+        let deadline = if self.is_batch(job.number) { self.due_at(job) } else { wait.deadline };
+        let (name, until) =
+            (wait.name.clone(), wall_time(deadline, (self.promised_clock(), self.wall)));
+        if let Some((_, set)) = self.set_named(job.number, &name) {
+            return WaitReason::Children { name, counts: set.counts, until };
+        }
+        let topics = job.workflow().topics_of(&name).to_vec();
+        WaitReason::Signal { name, until, is_sleep: wait.is_sleep, topics }
     }
 
     fn dependencies_of(&self, job: &Job) -> WaitReason {

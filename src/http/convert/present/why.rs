@@ -5,7 +5,7 @@ pub(crate) mod saved;
 use crate::{
     node::{PollingWorker, RemedyCommand},
     queue::{
-        AttemptEnd, ClockMs, JobId, JobState, Need, Needs, QueueName, Resource,
+        AttemptEnd, BATCH_TYPE, ClockMs, JobId, JobState, Need, Needs, QueueName, Resource,
         UnsuccessfulAttempt, WaitExplanation, WaitReason, are_asked_for, could_take,
     },
     wire::{Reason, WhyCode, for_people},
@@ -39,7 +39,7 @@ pub(crate) fn reasons(
         obstacles.map(|obstacle| explain(obstacle, waits, error, now)).collect();
     let is_settled =
         waits.state.is_terminal() || matches!(waits.state, JobState::Claimed | JobState::Running);
-    if is_settled {
+    if is_settled || waits.work_type.as_str() == BATCH_TYPE && !reasons.is_empty() {
         return reasons;
     }
     if let Some(shortage) = shortage {
@@ -139,6 +139,12 @@ fn explain(
             topics,
             until.map(|at| at.0.saturating_sub(now.wall_ms)),
             *is_sleep,
+        ),
+        WaitReason::Children { name, counts, until } => saved::children(
+            &waits.job,
+            name,
+            *counts,
+            until.map(|at| at.0.saturating_sub(now.wall_ms)),
         ),
         WaitReason::Dependencies { open, count, some } => {
             let mut text = dependencies(open, *count, *some);

@@ -192,6 +192,7 @@ fn outcome(result: Result<CommandReply, Rejection>) -> Outcome {
             | CommandReply::LeaseSet
             | CommandReply::ShortageSet
             | CommandReply::Announced
+            | CommandReply::ChildrenAdded { .. }
             | CommandReply::Saved { .. }
             | CommandReply::ErrorSaved { .. }
             | CommandReply::Waited { .. }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::other;
 use crate::{
     node::RemedyCommand,
-    queue::{JobId, SavedView, StepErrorView, StepName, WaitExplanation, WaitStatus},
+    queue::{ChildCounts, JobId, SavedView, StepErrorView, StepName, WaitExplanation, WaitStatus},
     wire::{Reason, for_people},
 };
 
@@ -38,6 +38,35 @@ pub(super) fn wait(
     }
 }
 
+/// The reason for a job that waits for a set of children. `left_ms` is the time until it gives up.
+pub(super) fn children(
+    job: &JobId,
+    name: &StepName,
+    counts: ChildCounts,
+    left_ms: Option<u64>,
+) -> Reason {
+    let ChildCounts { total, added, unfinished, completed, .. } = counts;
+    let parts = [
+        (unfinished, "unfinished"),
+        (counts.unsuccessful(), "unsuccessful"),
+        (total - added, "not added yet"),
+    ];
+    let parts = parts.iter().filter(|it| it.0 > 0).map(|(count, what)| format!("{count} {what}"));
+    let parts: Vec<_> =
+        [format!("{completed} of {total} completed")].into_iter().chain(parts).collect();
+    let left =
+        left_ms.map_or_else(String::new, |ms| format!(", for at most another {}", for_people(ms)));
+    let next = if unfinished == 0 && added < total {
+        "repeat the add to continue".to_owned()
+    } else {
+        format!("list them with {}", RemedyCommand::on("children", job).flag("--state unfinished"))
+    };
+    other(
+        "children",
+        format!("it waits at {name} for its children ({}){left}; {next}", parts.join(", ")),
+    )
+}
+
 /// The latest failed steps, and the messages and signals that the job hasn't read, perhaps because of a typo.
 pub(crate) fn reasons(waits: &WaitExplanation, saved: &SavedView) -> Vec<Reason> {
     let latest = saved.errors().skip(saved.errors().count().saturating_sub(NAMED_MAX));
@@ -47,7 +76,9 @@ pub(crate) fn reasons(waits: &WaitExplanation, saved: &SavedView) -> Vec<Reason>
         let noun = if count == 1 { "message" } else { "messages" };
         reasons.push(other("unread_messages", format!("it has {count} unread {noun} ({topics})")));
     }
-    let unread = saved.waits().filter(|it| it.status == WaitStatus::Signalled && !it.is_read);
+    let unread = saved
+        .waits()
+        .filter(|it| it.status == WaitStatus::Signalled && !it.is_read && it.children.is_none());
     let names = list(unread.map(|it| it.name));
     if saved.waiting_for.is_some() && !names.is_empty() {
         reasons.push(other(

@@ -1,0 +1,221 @@
+//! Keeps child sets in step with their jobs: rows follow the children, and a set follows its parent (guarantees, S33).
+
+mod batches;
+mod pages;
+mod queues;
+mod sweeps;
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+
+use crate::{
+    CHILD_ERROR_BYTES, Change, Job, JobNumber, JobState, Rejection, SET_RESULT_BYTES_MAX,
+    SavedRefusal, SetId, State, StepName, Token, WaitStatus,
+    model::{
+        children::{ChildSet, RowKey, Sweep},
+        job::{EndState, Phase},
+    },
+    read::query::error_of,
+};
+
+impl State {
+    /// A parent's set with this name.
+    pub(crate) fn set_named(
+        &self,
+        parent: JobNumber,
+        name: &StepName,
+    ) -> Option<(SetId, &ChildSet)> {
+        let set = self.families.get(&parent)?.named(name)?;
+        Some((SetId { parent, rev: set.rev }, set))
+    }
+
+    /// Updates the row and the sets of a job that has just finished or been retried.
+    #[cold]
+    pub(crate) fn follow_family(&mut self, number: JobNumber, changes: &mut Vec<Change>) {
+        if let Some(key) = self.indexes.children.rows.get(&number) {
+            self.follow_row(*key, number, changes);
+        }
+        match self.job_numbered(number).state() {
+            JobState::Cancelled | JobState::Expired => self.edit_sets(number, ChildSet::cancel),
+            JobState::Completed if !self.is_batch(number) => self.drop_sets(number, |_| true),
+            _ => {}
+        }
+    }
+
+    fn follow_row(&mut self, key: RowKey, child: JobNumber, changes: &mut Vec<Change>) {
+        let (job, Some(set)) = (self.job_numbered(child), self.child_set(key.0)) else { return };
+        let end = if let Phase::Ended(ending) = job.phase { Some(ending.how) } else { None };
+        if end.is_none() && set.is_dropped() {
+            // Otherwise the sweep would cancel what is now an ordinary job.
+            return self.remove_row(key);
+        }
+        let mut text = match end {
+            Some(EndState::Completed) => job.report().and_then(|report| report.result.clone()),
+            Some(EndState::Failed) => error_of(job).map(|error| {
+                Bytes::copy_from_slice(
+                    error[..error.floor_char_boundary(CHILD_ERROR_BYTES)].as_bytes(),
+                )
+            }),
+            _ => None,
+        };
+        let exceeds =
+            |result: &mut Bytes| set.result_bytes + result.len() as u64 > SET_RESULT_BYTES_MAX;
+        let is_omitted = end == Some(EndState::Completed) && text.take_if(exceeds).is_some();
+        let (before, after, result_bytes) = self.edit_row(key, |row| {
+            let before = row.state();
+            (row.end, row.text, row.is_omitted) = (end, text, is_omitted);
+            (before, row.state(), row.result_bytes())
+        });
+        let mut is_first_or_last = false;
+        self.edit_set(key.0, |set| {
+            *set.counts.of_mut(before) -= 1;
+            *set.counts.of_mut(after) += 1;
+            set.completed_rows += u32::from(result_bytes.is_some());
+            set.result_bytes += result_bytes.unwrap_or(0);
+            is_first_or_last = set.counts.unfinished == u32::from(after.is_none());
+        });
+        if is_first_or_last {
+            self.settle_set(key.0, changes);
+        }
+    }
+
+    /// Signals the wait of an unread set that is over, and takes the signal back if a child was retried.
+    fn settle_set(&mut self, id: SetId, changes: &mut Vec<Change>) {
+        let Some(set) = self.child_set(id).filter(|set| !set.is_dropped() && !set.is_read) else {
+            return;
+        };
+        let (job, name) = (self.job_numbered(id.parent), set.name.clone());
+        let Some(wait) = job.saved().and_then(|saved| saved.wait(&name)) else { return };
+        let is_signalled =
+            set.is_over() && wait.status(self.promised_clock()) != WaitStatus::TimedOut;
+        let is_waiting =
+            job.current_wait().is_some_and(|it| it.name == name) && self.purged_as(job).is_none();
+        let is_batch = self.is_batch(id.parent);
+        if is_signalled != wait.signal.is_some() {
+            self.deliver(id.parent, is_signalled && is_waiting && !is_batch, changes, |saved| {
+                let position = saved.enter_wait(&name);
+                saved.waits[position].signal = is_signalled.then_some(0);
+            });
+        }
+        if is_batch && is_waiting {
+            self.settle_batch(id, changes);
+        }
+    }
+
+    /// Checks that a lease holder may wait under this name. Returns its set, if it has one.
+    pub(super) fn check_set_wait(
+        &self,
+        job: &Job,
+        name: &StepName,
+        is_receive: bool,
+    ) -> Result<Option<SetId>, Rejection> {
+        match self.set_named(job.number, name) {
+            Some(_) if is_receive => Err(job.refusal(SavedRefusal::IsSet)),
+            Some((_, set)) if set.counts.added < set.counts.total => {
+                Err(job.refusal(SavedRefusal::PartlyAdded))
+            }
+            found => Ok(found.map(|(id, _)| id)),
+        }
+    }
+
+    /// Records that the parent has got a set's outcome. After a timeout, nobody would read the children's.
+    pub(super) fn read_set(&mut self, id: SetId, status: WaitStatus) {
+        self.edit_set(id, |set| {
+            set.is_read = true;
+            if status == WaitStatus::TimedOut {
+                set.cancel();
+            }
+        });
+    }
+
+    /// Lets a retry after this attempt make the named sets unread.
+    pub(super) fn mark_unhandled_sets(
+        &mut self,
+        parent: JobNumber,
+        token: Token,
+        names: &BTreeSet<&StepName>,
+    ) {
+        self.edit_sets(parent, |set| {
+            set.unhandled_in = (set.is_read && names.contains(&set.name)).then_some(token);
+        });
+    }
+
+    /// Makes the sets unread that the job's last attempt left unhandled. All unread sets lose their deadlines, and if the job
+    /// runs again, their unsuccessful children are retried.
+    pub(crate) fn reopen_sets(&mut self, parent: JobNumber, changes: &mut Vec<Change>) {
+        if !self.families.contains_key(&parent) {
+            return;
+        }
+        let (job, is_batch) = (self.job_numbered(parent), self.is_batch(parent));
+        let (last, runs) = (job.last_token(), job.dead_letter_of().is_none());
+        let mut reopened = Vec::new();
+        self.edit_sets(parent, |set| {
+            if set.unhandled_in.take().is_some_and(|token| Some(token) == last) || !set.is_read {
+                set.is_read = false;
+                if runs {
+                    // An unfinished child may be purged, and not cleared yet.
+                    set.sweep =
+                        (set.counts.completed < set.counts.added).then_some((Sweep::Retry, 0));
+                }
+                reopened.push((SetId { parent, rev: set.rev }, set.name.clone(), set.is_over()));
+            }
+        });
+        let Some(&(first, ..)) = reopened.first() else { return };
+        self.edit_saved(parent, |saved| {
+            let mut reopened = reopened.into_iter().peekable();
+            for wait in &mut saved.waits {
+                if let Some((.., is_over)) = reopened.next_if(|(_, name, _)| *name == wait.name) {
+                    (wait.signal, wait.is_read) = (is_over.then_some(0), false);
+                    wait.deadline.take_if(|_| !is_batch);
+                }
+            }
+            saved.waiting = is_batch.then_some(0);
+        });
+        if is_batch {
+            self.settle_batch(first, changes);
+        }
+    }
+
+    /// Starts to drop some of a job's sets. The caller removes their waits, unless the job has completed.
+    pub(crate) fn drop_sets(
+        &mut self,
+        parent: JobNumber,
+        mut is_dropped: impl FnMut(&StepName) -> bool,
+    ) {
+        self.edit_sets(parent, |set| {
+            if is_dropped(&set.name) {
+                set.sweep = Some((Sweep::Drop, 0));
+            }
+        });
+    }
+
+    /// Drops all sets of a job with their waits, which a restart would otherwise keep like signals.
+    pub(super) fn forget_sets(&mut self, parent: JobNumber) {
+        let mut names = Vec::new();
+        self.drop_sets(parent, |name| {
+            names.push(name.clone());
+            true
+        });
+        if !names.is_empty() {
+            self.edit_saved(parent, |saved| {
+                let mut names = names.into_iter().peekable();
+                saved.waits.retain(|wait| names.next_if_eq(&wait.name).is_none());
+                saved.compact();
+            });
+        }
+    }
+
+    /// Why a finished job can't be retried because of its set, or because it is a batch.
+    pub(crate) fn family_refusal(&self, job: &Job) -> Option<SavedRefusal> {
+        let has_completed = job.state() == JobState::Completed;
+        match self.set_of_child(job.number) {
+            Some(_) if has_completed => Some(SavedRefusal::ChildCompleted),
+            Some((_, set)) if set.is_read => Some(SavedRefusal::ChildRead),
+            _ => (has_completed && self.is_batch(job.number)).then_some(SavedRefusal::IsBatch),
+        }
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

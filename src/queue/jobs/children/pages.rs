@@ -1,0 +1,281 @@
+//! Adds a page of children. A set's children are added in the order of their indexes, so repeats need no memory.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::{
+    AddChildren, CHILDREN_MAX, CallEffect, Change, ChildCounts, ChildRow, CommandReply, Growth,
+    JobNumber, JobState, LeaseRef, NewJob, PARENT_TAG, QueueName, Rejection, SAVED_NAMES_MAX,
+    SavedRefusal, SetId, SetOwner, State, TAGS_MAX, UNIQUE_TAG, WAIT_TIMEOUT_MS_MAX,
+    jobs::enqueue::ValidatedJobs,
+    model::{children::ChildSet, job::AttemptFlags},
+    state::FoundJobOrTombstone,
+};
+
+/// What a page continues.
+enum Target {
+    /// The page adds nothing, and gets this reply.
+    Repeat(CommandReply),
+    /// A new set of this lease holder, or of a new batch.
+    New(Option<JobNumber>),
+    Set(SetId),
+}
+
+impl ChildSet {
+    fn reply(&self, once: CallEffect) -> CommandReply {
+        let ChildCounts { total, added, .. } = self.counts;
+        CommandReply::ChildrenAdded { once, total, added, digest: self.digest.clone() }
+    }
+}
+
+impl AddChildren {
+    fn repeat(&self, added: u32) -> Target {
+        let (once, digest) = (CallEffect::Duplicate, self.digest.clone());
+        Target::Repeat(CommandReply::ChildrenAdded { once, total: self.total, added, digest })
+    }
+
+    /// The index after the page's last job.
+    fn end(&self) -> u64 {
+        u64::from(self.offset) + self.add.jobs.len() as u64
+    }
+
+    fn check(&self) -> Result<(), Rejection> {
+        if self.total > CHILDREN_MAX {
+            return Err(invalid(0, "total", format!("must be 0 to {CHILDREN_MAX}")));
+        }
+        if self.end() > self.total.into() {
+            return Err(invalid(0, "total", "must be at least `offset` plus the number of items"));
+        }
+        for (index, job) in (0..).zip(&self.add.jobs) {
+            let relations = [
+                ("unique", job.tags.contains_key(UNIQUE_TAG)),
+                ("group", job.group.is_some()),
+                ("depends_on", !job.depends_on.is_empty()),
+            ];
+            if let Some((field, _)) = relations.into_iter().find(|it| it.1) {
+                return Err(invalid(index, field, "isn't allowed for a child; leave it out"));
+            }
+            if job.tags.len() >= TAGS_MAX + usize::from(job.tags.contains_key(PARENT_TAG)) {
+                let reason = format!("must be at most {} for a child", TAGS_MAX - 1);
+                return Err(invalid(index, "tags", reason));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl State {
+    pub(crate) fn add_children(
+        &mut self,
+        mut page: AddChildren,
+        changes: &mut Vec<Change>,
+    ) -> Result<CommandReply, Rejection> {
+        let (parent, set) = match self.target_of(&page)? {
+            Target::Repeat(reply) => return Ok(reply),
+            Target::New(parent) => (parent, None),
+            Target::Set(id) => (Some(id.parent), Some(id)),
+        };
+        let counts =
+            set.and_then(|id| self.child_set(id)).map(|set| set.counts).unwrap_or_default();
+        let (queues, children) = self.check_children(&mut page, parent, set, counts)?;
+        let parent = match (&page.owner, parent) {
+            (SetOwner::Lease(token), Some(parent)) => {
+                self.start(&LeaseRef { job: page.parent.clone(), token: *token }, changes)?;
+                self.job_mut(parent).flag_last_attempt(AttemptFlags::ADVANCED);
+                self.extend_age(parent);
+                parent
+            }
+            (SetOwner::Batch(queue), None) => {
+                let (number, batch) = (self.next_job, vec![page.batch_job(queue)]);
+                let batch = self.check(batch, Vec::new(), &[])?;
+                self.enqueue(batch, &[], &page.add.private, changes);
+                self.job_mut(number).content_hash = page.batch_hash();
+                number
+            }
+            (_, parent) => parent.expect("a lease has a job"),
+        };
+        let id = set.unwrap_or_else(|| self.create_set(parent, &page));
+        let first = self.next_job.0;
+        let children = self.enqueue(children, &[], &page.add.private, changes);
+        let mut added = counts.added;
+        for (number, child) in (first..).zip(children) {
+            let (job, queue) = (JobNumber(number), child.queue);
+            let row =
+                ChildRow { id: child.id, job, queue, end: None, text: None, is_omitted: false };
+            self.insert_row((id, added), row);
+            added += 1;
+        }
+        self.edit_set(id, |set| {
+            set.counts.unfinished += added - counts.added;
+            set.counts.added = added;
+        });
+        self.record_queues(id, &queues);
+        self.settle_set(id, changes);
+        Ok(self.child_set(id).expect("the set was just edited").reply(CallEffect::First))
+    }
+
+    /// What a page would add to the state.
+    pub(crate) fn page_growth(&self, page: &AddChildren) -> Option<Growth> {
+        let is_idle = match self.target_of(page).ok()? {
+            Target::Repeat(_) => return None,
+            Target::New(_) => true,
+            Target::Set(id) => self.child_set(id)?.counts.unfinished == 0,
+        };
+        Some(match page.owner {
+            SetOwner::Lease(_) if page.add.jobs.is_empty() => Growth::LeasedWait,
+            SetOwner::Lease(_) => Growth::Children { is_exempt: is_idle },
+            SetOwner::Batch(_) => Growth::Children { is_exempt: false },
+        })
+    }
+
+    fn target_of(&self, page: &AddChildren) -> Result<Target, Rejection> {
+        page.check()?;
+        let (parent, set) = match page.owner {
+            SetOwner::Lease(token) => {
+                let number = self.leased_job(&LeaseRef { job: page.parent.clone(), token })?;
+                (number, self.set_named(number, &page.name))
+            }
+            SetOwner::Batch(_) => match self.find_batch(page)? {
+                None if page.offset > 0 => return Ok(page.repeat(0)),
+                None => return Ok(Target::New(None)),
+                Some(FoundJobOrTombstone::Job(job)) => {
+                    (job.number, self.set_named(job.number, &page.name))
+                }
+                Some(gone) if gone.state() == JobState::Completed => {
+                    return Ok(page.repeat(page.total));
+                }
+                Some(gone) => {
+                    return Err(Rejection::WrongState {
+                        job: page.parent.clone(),
+                        state: gone.state(),
+                    });
+                }
+            },
+        };
+        let job = self.current(self.job_numbered(parent));
+        let Some((id, set)) = set else {
+            job.check_writable()?;
+            if self.is_batch(parent) || job.saved().is_some_and(|it| it.wait(&page.name).is_some())
+            {
+                return Err(job.refusal(SavedRefusal::NotASet));
+            }
+            // Until their waits are reached, sets don't count among the job's own names.
+            if self.families.get(&parent).is_some_and(|it| it.live().count() >= SAVED_NAMES_MAX) {
+                return Err(job.refusal(SavedRefusal::OverLimit));
+            }
+            self.check_saved_limits(&job, true, "", 0)?;
+            return Ok(if page.offset > 0 { page.repeat(0) } else { Target::New(Some(parent)) });
+        };
+        let ChildCounts { total, added, .. } = set.counts;
+        if added < total && (total, &set.digest) != (page.total, &page.digest) {
+            return Err(job.refusal(SavedRefusal::OtherItems));
+        }
+        if added == total || page.offset > added || page.end() <= added.into() {
+            return Ok(Target::Repeat(set.reply(CallEffect::Duplicate)));
+        }
+        if job.state().is_terminal() {
+            return Err(job.refusal(SavedRefusal::BatchEnded));
+        }
+        job.check_writable().map(|()| Target::Set(id))
+    }
+
+    /// The batch that a page continues; `None` if its id is free.
+    fn find_batch(&self, page: &AddChildren) -> Result<Option<FoundJobOrTombstone<'_>>, Rejection> {
+        let found = self.find(&page.parent);
+        let (hash, is_batch) = match &found {
+            Some(FoundJobOrTombstone::Job(job)) => {
+                (Some(job.content_hash), self.is_batch(job.number))
+            }
+            Some(FoundJobOrTombstone::Tombstone(_, it)) => (Some(it.content_hash), false),
+            None => (None, false),
+        };
+        if hash == Some(page.batch_hash()) {
+            return Ok(found);
+        }
+        match (self.content_hash_of(&page.parent), found) {
+            (None, _) => Ok(None),
+            (_, Some(FoundJobOrTombstone::Job(job))) if is_batch => {
+                Err(job.refusal(SavedRefusal::OtherItems))
+            }
+            _ => Err(Rejection::JobIdConflict { job: page.parent.clone(), index: 0 }),
+        }
+    }
+
+    /// Takes the page's new jobs, as far as they fit their queues. Also returns these queues.
+    fn check_children(
+        &self,
+        page: &mut AddChildren,
+        parent: Option<JobNumber>,
+        set: Option<SetId>,
+        counts: ChildCounts,
+    ) -> Result<(BTreeSet<QueueName>, ValidatedJobs), Rejection> {
+        let skipped = counts.added - page.offset;
+        let mut jobs = page.add.jobs.split_off(skipped as usize);
+        let mut conditions = std::mem::take(&mut page.add.conditions);
+        conditions.drain(..conditions.len().min(skipped as usize));
+        // Otherwise parents and batches could fill a queue, and wait for ever.
+        let exempt = match page.owner {
+            _ if counts.unfinished > 0 => 0,
+            SetOwner::Lease(_) => jobs.len(),
+            SetOwner::Batch(_) => usize::from(set.is_some()),
+        };
+        jobs.truncate(self.fitting(&jobs, exempt)?);
+        for job in &mut jobs {
+            job.tags.insert(PARENT_TAG.to_owned(), page.parent.to_string());
+        }
+        let queues = jobs.iter().map(|job| &job.queue).collect::<BTreeSet<_>>();
+        let queues = queues.into_iter().cloned().collect();
+        self.check_depth(set.or_else(|| Some(self.set_of_child(parent?)?.0)), &queues)?;
+        let children = self.check(jobs, conditions, &[]).map_err(|mut rejection| {
+            if let Rejection::Invalid { index, .. } = &mut rejection {
+                *index += skipped;
+            }
+            rejection
+        })?;
+        children.check_are_new(&page.parent)?;
+        self.check_distinct_needs(&children, &BTreeMap::new())?;
+        Ok((queues, children))
+    }
+
+    /// How many of the first jobs fit their queues, but at least `exempt`. Fails if none of them does.
+    fn fitting(&self, jobs: &[NewJob], exempt: usize) -> Result<usize, Rejection> {
+        let mut rooms = BTreeMap::new();
+        for (position, job) in jobs.iter().enumerate() {
+            let room = rooms.entry(&job.queue).or_insert_with(|| self.room(&job.queue));
+            if let Err(full) = room.take(job.payload.bytes.len() as u64) {
+                return Some(position.max(exempt)).filter(|count| *count > 0).ok_or(full);
+            }
+        }
+        Ok(jobs.len())
+    }
+
+    /// Adds an empty set and its wait. A batch has reached that wait at once.
+    fn create_set(&mut self, parent: JobNumber, page: &AddChildren) -> SetId {
+        let is_batch = page.batch_queue().is_some();
+        let deadline = self.promised_clock().after(WAIT_TIMEOUT_MS_MAX);
+        self.rev.0 += 1;
+        self.edit_saved(parent, |saved| {
+            let position = saved.enter_wait(&page.name);
+            if is_batch {
+                (saved.waits[position].deadline, saved.waiting) = (Some(deadline), Some(position));
+            }
+        });
+        let set = ChildSet {
+            rev: self.rev,
+            name: page.name.clone(),
+            digest: page.digest.clone(),
+            counts: ChildCounts { total: page.total, ..ChildCounts::default() },
+            completed_rows: 0,
+            result_bytes: 0,
+            queues: Vec::new(),
+            sweep: None,
+            is_read: false,
+            unhandled_in: None,
+        };
+        self.insert_set(parent, is_batch, set);
+        SetId { parent, rev: self.rev }
+    }
+}
+
+fn invalid(index: u32, field: &str, reason: impl Into<String>) -> Rejection {
+    Rejection::Invalid { index, field: field.into(), reason: reason.into().into() }
+}

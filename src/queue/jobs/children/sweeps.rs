@@ -1,0 +1,98 @@
+//! Cancels, retries, drops or evicts the rows of a set, one per step (guarantees, rule 9).
+
+use crate::{
+    Change, CommandReply, Dependencies, JobNumber, JobState, SetId, State,
+    model::children::{ChildSet, Sweep},
+};
+
+impl State {
+    /// Takes a step of a sweep that cancels jobs. These come before dependents, so that a callback follows the last child.
+    pub(crate) fn cancel_next_child(&mut self, changes: &mut Vec<Change>) -> bool {
+        let parent = self.indexes.children.cancelling.first().copied();
+        parent.is_some_and(|parent| self.sweep(parent, ChildSet::is_cancelling, changes))
+    }
+
+    /// Takes a step of another sweep. These come after purges, so that all rows are current.
+    pub(crate) fn sweep_next_row(&mut self, changes: &mut Vec<Change>) -> bool {
+        let parent = self.indexes.children.sweeping.first().copied();
+        parent.is_some_and(|parent| self.sweep(parent, ChildSet::is_sweeping, changes))
+    }
+
+    /// Handles the next row of a parent's newest matching set, or ends that set's sweep.
+    fn sweep(
+        &mut self,
+        parent: JobNumber,
+        matches: fn(&ChildSet) -> bool,
+        changes: &mut Vec<Change>,
+    ) -> bool {
+        let set = self.families[&parent].sets.iter().rfind(|set| matches(set));
+        let Some((rev, (sweep, from))) = set.and_then(|set| Some((set.rev, set.sweep?))) else {
+            return false;
+        };
+        let id = SetId { parent, rev };
+        let next = self.rows.get_next(&(id, from)).filter(|(key, _)| key.0 == id);
+        let Some((key, child, end)) = next.map(|(key, row)| (*key, row.job, row.state())) else {
+            if sweep == Sweep::Drop {
+                self.remove_set(id);
+            } else {
+                self.edit_set(id, |set| set.sweep = None);
+                self.settle_set(id, changes);
+            }
+            return true;
+        };
+        self.edit_set(id, |set| set.sweep = Some((sweep, key.1 + 1)));
+        match (sweep, end) {
+            (Sweep::Cancel | Sweep::Drop, None) => {
+                if !self.clear(child, changes) {
+                    self.cancel_job(child, changes);
+                }
+            }
+            (Sweep::Cancel, Some(JobState::Failed)) => self.edit_sets(child, ChildSet::cancel),
+            (Sweep::Retry, Some(end))
+                if end != JobState::Completed && self.can_run_again(child) =>
+            {
+                self.put_back(child, Dependencies::Await, changes);
+            }
+            _ => {}
+        }
+        if sweep == Sweep::Drop || sweep == Sweep::Evict && end == Some(JobState::Completed) {
+            self.remove_row(key);
+        }
+        true
+    }
+
+    /// Whether an unsuccessful child can be retried. The limits of its queue don't apply.
+    fn can_run_again(&self, child: JobNumber) -> bool {
+        self.jobs.get(child).is_some_and(|job| {
+            !job.has_unsaved_outcomes() && self.existing(&job.attributes.queue).is_ok()
+        })
+    }
+
+    /// Starts to remove the completed rows of a set, unless it has another sweep.
+    pub(crate) fn evict_rows(&mut self, id: SetId) -> CommandReply {
+        let starts = self.child_set(id).is_some_and(|set| set.sweep.is_none());
+        if starts {
+            self.rev.0 += 1;
+            self.edit_set(id, |set| set.sweep = Some((Sweep::Evict, 0)));
+        }
+        CommandReply::RoomMade(starts.into())
+    }
+
+    /// The largest set whose parent has finished, as have its dependents; if there is none, with `is_urgent` the largest of
+    /// all. `None` while a sweep is still freeing a large set. Costs one step per MiB of rows.
+    pub fn set_to_evict(&self, is_urgent: bool) -> Option<SetId> {
+        let mut best = None;
+        for id in &self.indexes.children.large {
+            let set = self.child_set(*id)?;
+            if set.is_dropped() || set.has_sweep(Sweep::Evict) {
+                return None;
+            }
+            let is_done = self.state_now(self.job_numbered(id.parent)).is_terminal()
+                && !self.is_needed(id.parent);
+            if set.sweep.is_none() && (is_done || is_urgent) {
+                best = best.max(Some((is_done, set.evictable_bytes(), *id)));
+            }
+        }
+        best.map(|(.., id)| id)
+    }
+}

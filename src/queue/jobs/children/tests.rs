@@ -1,0 +1,1 @@
+//! Tests of child sets, one rule at a time.

@@ -1,0 +1,167 @@
+//! Reads a job's child sets.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use crate::{
+    ChildCounts, ChildRow, Family, JobId, JobNumber, JobState, QueueName, SetId, State, StepName,
+    model::{chain, children::ChildSet},
+    state::FoundJobOrTombstone,
+};
+
+/// In a shortage, new jobs of a queue and type are postponed while this many of them wait for children.
+const OPEN_PARENTS_MAX: usize = 8;
+/// How many parents are searched for those.
+const PARENTS_SEARCHED: usize = 1000;
+/// A postponement lasts a second, and up to this long for each unfinished job of the queue, ms. So postponed jobs return at about
+/// 100 per second, however many there are, and leave the workers time for the children.
+const POSTPONE_MS_PER_JOB: u64 = 20;
+
+/// The sets of a parent or a batch.
+#[derive(Debug, Clone, Copy)]
+pub struct ChildrenView<'a> {
+    state: &'a State,
+    parent: JobNumber,
+    family: &'a Family,
+}
+
+/// One set.
+#[derive(Debug, Clone, Copy)]
+pub struct SetView<'a> {
+    /// Identifies the set.
+    pub id: SetId,
+    /// The name of the set and of its wait.
+    pub name: &'a StepName,
+    /// The digest of its items.
+    pub digest: Option<&'a str>,
+    /// The numbers of its children. Purged children count as unfinished until they are cleared.
+    pub counts: ChildCounts,
+    /// Whether the parent has got the outcome.
+    pub is_read: bool,
+    state: &'a State,
+}
+
+/// A child and its outcome.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RowView {
+    /// The child's position in its set, from 0.
+    pub index: u32,
+    /// The child's id and queue. `None` if its row was evicted.
+    pub job: Option<(JobId, QueueName)>,
+    /// The final state. `None` while the child is unfinished.
+    pub state: Option<JobState>,
+    /// The result of a completed child, as JSON.
+    pub result: Option<Bytes>,
+    /// The start of a failed child's error.
+    pub error: Option<String>,
+    /// Whether the child's result is no longer known.
+    pub is_omitted: bool,
+}
+
+impl<'a> ChildrenView<'a> {
+    /// Whether the job is a batch.
+    pub fn is_batch(&self) -> bool {
+        self.family.is_batch
+    }
+
+    /// The sets, oldest first.
+    pub fn sets(self) -> impl DoubleEndedIterator<Item = SetView<'a>> {
+        self.family.live().map(move |set| self.view(set))
+    }
+
+    /// The set with this name, or without a name the newest.
+    pub fn set(self, name: Option<&StepName>) -> Option<SetView<'a>> {
+        self.sets().rfind(|set| name.is_none_or(|name| name == set.name))
+    }
+
+    fn view(self, set: &'a ChildSet) -> SetView<'a> {
+        SetView {
+            id: SetId { parent: self.parent, rev: set.rev },
+            name: &set.name,
+            digest: set.digest.as_deref(),
+            counts: set.counts,
+            is_read: set.is_read,
+            state: self.state,
+        }
+    }
+}
+
+impl SetView<'_> {
+    /// The added children with these indexes and a wanted state, in order. Costs one step per index.
+    pub fn rows(
+        &self,
+        indexes: Range<u32>,
+        is_wanted: impl Fn(Option<JobState>) -> bool,
+    ) -> impl Iterator<Item = RowView> {
+        let mut stored = self.state.rows.range((self.id, indexes.start)..).peekable();
+        (indexes.start..indexes.end.min(self.counts.added)).filter_map(move |index| {
+            let Some((_, row)) = stored.next_if(|(key, _)| **key == (self.id, index)) else {
+                let state = Some(JobState::Completed);
+                let evicted = RowView {
+                    index,
+                    job: None,
+                    state,
+                    result: None,
+                    error: None,
+                    is_omitted: true,
+                };
+                return is_wanted(state).then_some(evicted);
+            };
+            is_wanted(row.state()).then(|| self.state.row_view(index, row))
+        })
+    }
+}
+
+impl State {
+    /// The sets of a job. `None` if it has none, or is unknown.
+    pub fn children(&self, id: &JobId) -> Option<ChildrenView<'_>> {
+        let FoundJobOrTombstone::Job(job) = self.find(id)? else { return None };
+        let family = self.families.get(&job.number).filter(|it| it.live().next_back().is_some())?;
+        Some(ChildrenView { state: self, parent: job.number, family })
+    }
+
+    /// A result that the row has omitted comes from the child, while that or its result is still there.
+    fn row_view(&self, index: u32, row: &ChildRow) -> RowView {
+        let of_child = || match self.find(&row.id)? {
+            FoundJobOrTombstone::Job(job) => {
+                job.report().filter(|_| job.number == row.job)?.result.clone()
+            }
+            FoundJobOrTombstone::Tombstone(number, _) => self.result_of(number),
+        };
+        let text = if row.is_omitted { of_child() } else { row.text.clone() };
+        let (result, error) = match row.state() {
+            Some(JobState::Completed) => (text, None),
+            _ => (None, text.map(|error| String::from_utf8_lossy(&error).into_owned())),
+        };
+        let (job, is_omitted) =
+            (Some((row.id.clone(), row.queue.clone())), row.is_omitted && result.is_none());
+        RowView { index, job, state: row.state(), result, error, is_omitted }
+    }
+
+    /// For how long a worker should release a workflow instead of starting it, ms. In a shortage, new parents would use up the
+    /// space for their steps and children, and then keep their slots with unsaved outcomes while the children wait.
+    pub fn postponement_ms(&self, id: &JobId) -> Option<u64> {
+        let FoundJobOrTombstone::Job(job) = self.find(id).filter(|_| self.is_short)? else {
+            return None;
+        };
+        let has_progress = job.saved().is_some_and(|saved| {
+            !saved.steps.is_empty() || saved.waits.iter().any(|wait| wait.deadline.is_some())
+        });
+        if has_progress
+            || self.families.contains_key(&job.number)
+            || self.set_of_child(job.number).is_some()
+        {
+            return None;
+        }
+        let (queue, work_type) = (&job.attributes.queue, &job.attributes.work_type);
+        let key = |number| (queue.clone(), work_type.clone(), JobNumber(number));
+        let parents =
+            self.indexes.children.open.range(key(0)..=key(u64::MAX)).rev().take(PARENTS_SEARCHED);
+        parents
+            .filter(|it| !self.job_numbered(it.2).state().is_terminal())
+            .nth(OPEN_PARENTS_MAX - 1)?;
+        let spread_ms = POSTPONE_MS_PER_JOB * self.indexes.counts.of(queue).unfinished();
+        Some(1000 + chain::hash_of(&job.last_token()) % (spread_ms + 1))
+    }
+}
