@@ -11,7 +11,7 @@ const UNSUCCESSFUL = ["failed", "cancelled", "expired"] as const;
 export interface Children<Result = Json> {
   /** How many children there are in each state. */
   counts: () => Promise<ChildCounts>;
-  /** The result of each child. Throws `ChildFailed` at the first child that didn't complete. */
+  /** The result of each child. Throws `ChildFailed` first if any child was unsuccessful. */
   results: () => AsyncGenerator<Result, void, undefined>;
   /** The outcomes of all children, or of those in these states. A restricted access token gets only those in its queues. */
   outcomes: (state?: ChildState | readonly ChildState[]) => AsyncGenerator<ChildOutcome<Result>, void, undefined>;
@@ -56,17 +56,18 @@ export class ChildReader<Result = Json> implements Children<Result> {
   }
 
   async *results(): AsyncGenerator<Result, void, undefined> {
+    const { total, added } = this.#mismatch ? await this.counts() : await this.check();
     let next = 0;
+    const missing = (reason: string): Error => new QuorateError(`result ${next} of ${this.#name} is missing: ${reason}`);
     for await (const outcome of this.outcomes()) {
       if (outcome.index !== next) break;
-      if (outcome.state !== "completed") throw new ChildFailed(this.#name, await this.counts(), outcome);
+      // A batch may have been cancelled or retried just now.
+      if (outcome.state !== "completed") throw missing(`job ${String(outcome.id)} is ${outcome.state}`);
       yield outcome.result as Result;
       next += 1;
     }
-    const { total, added } = await this.counts();
-    if (next === total) return;
-    const reason = next < added ? "the job is outside the queues of this access token, which can read only the counts" : `only ${added} of ${total} jobs were added`;
-    throw new QuorateError(`result ${next} of ${this.#name} is missing: ${reason}`);
+    if (next < added) throw missing("the job is outside the queues of this access token, which can read only the counts");
+    if (next < total) throw missing(`only ${added} of ${total} jobs were added`);
   }
 
   async *outcomes(state: ChildState | readonly ChildState[] = []): AsyncGenerator<ChildOutcome<Result>, void, undefined> {
@@ -74,10 +75,10 @@ export class ChildReader<Result = Json> implements Children<Result> {
     for await (const row of this.#rows([state].flat(), PAGE_MAX)) yield outcomeOf(row);
   }
 
-  /** Throws `ChildFailed` unless all children have completed. */
-  async check(): Promise<void> {
+  /** Returns the counts, or throws `ChildFailed` if a child was unsuccessful. */
+  async check(): Promise<ChildCounts> {
     const counts = await this.counts();
-    if (counts.completed === counts.total) return;
+    if (UNSUCCESSFUL.every((state) => counts[state] === 0)) return counts;
     const { value: first } = await this.#rows(UNSUCCESSFUL, 1).next();
     throw new ChildFailed(this.#name, counts, first ? outcomeOf(first) : undefined);
   }

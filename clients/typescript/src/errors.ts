@@ -119,9 +119,8 @@ export class ChildFailed extends StepFailed {
 
   /** `outcome` is the first unsuccessful child. It is missing if those are all outside the queues of the access token. */
   constructor(step: string, readonly counts: ChildCounts, readonly outcome?: ChildOutcome<unknown>) {
-    const states = (["failed", "cancelled", "expired", "unfinished"] as const).filter((state) => counts[state] > 0);
-    const summary = `${step}: of ${counts.total} child job${counts.total === 1 ? "" : "s"}, ${states.map((state) => `${counts[state]} ${state}`).join(", ")}`;
-    const first = outcome && `; job ${String(outcome.id)} (item ${outcome.index}) ${outcome.state}${outcome.error ? `: ${outcome.error}` : ""}`;
+    const summary = `${counts.failed + counts.cancelled + counts.expired} of ${counts.total} children of ${step} were unsuccessful`;
+    const first = outcome && `: child ${String(outcome.id)} ${outcome.state.replace("cancelled", "was cancelled")}${outcome.error ? `: ${outcome.error}` : ""}`;
     super(step, "ChildFailed", summary + (first ?? ", outside the queues of this access token"));
   }
 }

@@ -42,7 +42,7 @@ export class Batch<Result = Json> extends Added<ChildCounts> implements Children
     return this.#children.counts();
   }
 
-  /** Waits for the batch's end, and then yields the results in the order of the input. Throws `ChildFailed` at the first job that didn't complete. */
+  /** Waits for the batch's end, and then yields the results in the order of the input. Throws `ChildFailed` first if any job was unsuccessful. */
   async *results(options?: WaitOptions): AsyncGenerator<Result, void, undefined> {
     await this.wait(options);
     yield* this.#children.results();

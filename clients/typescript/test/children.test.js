@@ -110,7 +110,7 @@ const PROGRAMS = {
       const batch = app.client.batch("import");
       assert.deepEqual(await batch.counts(), { total: 3, added: 3, unfinished: 0, completed: 2, failed: 1, cancelled: 0, expired: 0 });
       await assert.rejects(batch.result(), /1 of 3 children were unsuccessful/);
-      await assert.rejects(all(batch.results()), /^ChildFailed: import: of 3 child jobs, 1 failed; job \w+ \(item 1\) failed: negative$/);
+      await assert.rejects(all(batch.results()), /^ChildFailed: 1 of 3 children of import were unsuccessful: child \w+ failed: negative$/);
       const good = await app.client.startBatch((async function* () { for (const row of [4, 5]) yield load.job(row); })());
       assert.deepEqual([await all(good.results(SOON)), (await good.result()).completed], [[4, 5], 2]);
       assert.equal((await (await app.client.startBatch([])).result(SOON)).total, 0);
@@ -197,7 +197,7 @@ describe("on a server", { concurrency: 4 }, () => {
         });
         return all(done.results());
       });
-      const failure = new RegExp(`ChildFailed: parts: of 3 child jobs, 1 failed; job \\w+ \\(item 1\\) failed: down${isHandled ? "\n.*--from parts" : "$"}`);
+      const failure = new RegExp(`ChildFailed: 1 of 3 children of parts were unsuccessful: child \\w+ failed: down${isHandled ? "\n.*--from parts" : "$"}`);
       await assert.rejects(parent.result(SOON), failure);
       assert.equal((await parent.wait()).children.failed, 1);
       await server.queue("retry", parent.id);
@@ -284,8 +284,10 @@ describe("on a server", { concurrency: 4 }, () => {
       const done = await job.gather("long", [long.job()]);
       const read = all(done.results()).then(() => order.push("read"));
       await Promise.all([read, job.step("quick", () => 1).then(() => order.push("step"))]);
-      await job.sleep("replay", 10);
+      await job.waitFor("replay");
     });
+    await reaches(parent.id, (job) => job.waitingFor === "replay");
+    await client.signal(parent.id, "replay");
     await parent.result(SOON);
     assert.deepEqual(orders.slice(1).map(String), ["read,step", "read,step"]);
   });
@@ -353,7 +355,10 @@ describe("on a server", { concurrency: 4 }, () => {
 
   test("children get trace context within the limit of tags, and don't pass on their parent", async (context) => {
     const { app, start, queue } = setUp(context);
-    app.tracer = { tag: (job) => { job.tags = { ...job.tags, traceparent: "p", baggage: "b" }; }, send: (_, send) => send(), process: async (_, work) => work(), untraced: (call) => call() };
+    app.tracer = {
+      tag: (job) => { job.tags = { ...job.tags, traceparent: "p", baggage: "b" }; },
+      send: (_, send) => send(), process: async (_, work) => work(), untraced: (call) => call(), flush: async () => undefined,
+    };
     const child = app.task("child", (_, job) => {
       app.tags(() => job.job.tags);
       return [job.job.tags, child.job().tags].map((tags) => Object.keys(tags).slice(14).sort().join());
