@@ -30,7 +30,7 @@ from quorate.django import QuorateBackend, get_app
 from quorate.django._checks import check_settings
 
 OPTIONS = {"max_attempts": 2, "backoff": {"initial": 0}, "tasks": {"django_cases.large": {"max_attempts": 5}}}
-OPTIONS["tasks"]["django_cases.purchase"] = {"workflow": True}
+OPTIONS["tasks"] |= {"django_cases.purchase": {"workflow": True}, "django_cases.fan_out": {"workflow": True}}
 settings.configure(
     DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}},
     TASKS={"default": {"BACKEND": "quorate.django.QuorateBackend", "OPTIONS": OPTIONS}},
@@ -219,6 +219,20 @@ def test_a_workflow_finishes_once():
         app.client.send((result := purchase.enqueue()).id, "amount", "y")
         assert [it.exception_class for it in finished(result).errors] == [quorate.StepFailed]
     assert seen == ["SUCCESSFUL", "FAILED"]
+
+
+@task
+def fan_out():
+    job = quorate.current_job()
+    return [job.call("one", echo, 0), *job.gather("many", [echo.job(1), echo.using(priority=9).job(value=2)]).results()]
+
+
+def test_tasks_are_children_and_items_of_batches():
+    for working in (app.inline, lambda: running(app.worker())):
+        with working():
+            batch = app.client.start_batch([fan_out.job()])
+            assert list(batch.results(60)) == [[0, 1, 2]]
+            assert fan_out.get_result(next(batch.outcomes()).id).enqueued_at or working == app.inline
 
 
 def test_colliding_keys_and_a_wrong_type_are_refused():

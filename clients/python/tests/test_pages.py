@@ -16,6 +16,7 @@ from urllib.parse import urlencode
 from urllib.request import urlopen
 
 import pytest
+from servers import program as queue_program
 from servers import until
 
 import quorate
@@ -55,7 +56,19 @@ def program(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(str(tmp_path))
     yield write
-    for name in ("album", "errors", "federation", "hooks", "nightly", "orders", "packed", "shop", "traces", "uploads"):
+    for name in (
+        "album",
+        "albums",
+        "errors",
+        "federation",
+        "hooks",
+        "nightly",
+        "orders",
+        "packed",
+        "shop",
+        "traces",
+        "uploads",
+    ):
         sys.modules.pop(name, None)
 
 
@@ -313,6 +326,37 @@ def test_the_subscription_has_a_key_for_each_month(program, monkeypatch):
     with subscriptions.app.inline():
         assert subscriptions.subscription.options(id="sub").add("ann").result() == "cancelled in month 3"
     assert keys == [f"sub/{it}/charge" for it in range(3)]
+
+
+def test_the_album_has_child_jobs_and_a_batch_is_reported_once(program, quorate_worker):
+    program("child-jobs.md")
+    import albums
+    import nightly
+
+    with albums.app.inline():
+        assert albums.publish.add(6).result() == [f"small-6-{it}.png" for it in range(3)]
+    client = quorate.Client()
+    quorate_worker(albums.app.worker())
+    assert albums.publish.add(7).result(20) == [f"small-7-{it}.png" for it in range(3)]
+    for _ in range(2):
+        nightly.resize_all("monday", ["a.png", "b.png"])
+    assert client.wait("report-monday", 20).result == "2 of 2 resized"
+    assert [client.count(type=it) for it in ("resize", "report")] == [5, 1]
+
+
+def test_the_commands_for_batches(program, own_server, tmp_path):  # noqa: ARG001
+    lines = re.findall(r"^queue (.*album-7.*)$", (REPOSITORY / "docs/child-jobs.md").read_text(), re.MULTILINE)
+    add, callback, children, retry, cancel = (it.split() for it in lines)
+    (tmp_path / "images.csv").write_text("image\na.png\n")
+    with quorate.Client() as client, subprocess.Popen([queue_program(), *add]) as adder:
+        client.claim("images", wait=20)[0].fail("no such image", retry=False)
+        assert adder.wait(20) == 7
+        own_server.operate(*callback)
+        assert "no such image" in own_server.operate(*children)
+        own_server.operate(*retry)
+        until(lambda: client.batch("album-7").counts().unfinished)
+        own_server.operate(*cancel)
+        until(lambda: client.batch("album-7").counts().cancelled)
 
 
 def test_the_trip_books_both_parts(program):

@@ -65,6 +65,29 @@ def test_one_trace_has_the_add_and_all_attempts(server):
     }
 
 
+def test_children_and_batch_items_continue_the_trace(server):
+    app, traces = quorate.App(server.address), []
+    quorate.otel.instrument(app, tracer_provider=TracerProvider())
+    plain = {"queue": "family", "type": "child", "payload": {}}
+
+    @app.task(queue="family")
+    def child():
+        tags = quorate.current_job().job.tags
+        traces.append((tags.get("traceparent", "")[:35], "baggage" in tags))
+
+    @app.task(queue="family", workflow=True)
+    def parent():
+        crowded = plain | {"tags": {str(it): "" for it in range(14)}}
+        return list(quorate.current_job().gather("all", [child.job(), plain, crowded]).results())
+
+    token = context.attach(propagate.extract(TRACE))
+    batch = app.client.start_batch([plain, parent.job()])
+    context.detach(token)
+    with running(app.worker()):
+        batch.result(60)
+    assert traces == [(TRACE["traceparent"][:35], it) for it in (True, True, True, False)]
+
+
 def test_a_wait_is_no_error_of_its_span(server):
     app, exporter, provider = quorate.App(server.address), InMemorySpanExporter(), TracerProvider()
     provider.add_span_processor(BatchSpanProcessor(exporter))

@@ -54,3 +54,15 @@ async def check_steps(job: quorate.Claimed, other: quorate.AsyncClaimed) -> int:
     job.step("a", send, 1)  # type: ignore[arg-type]
     with job:
         return 1
+
+
+async def check_children(job: quorate.Claimed, other: quorate.AsyncClaimed) -> None:
+    assert_type(job.call("a", send, "a", subject="b"), int)
+    assert_type(job.call("a", fetch.options(priority=1).job("a")), list[str])
+    assert_type(await other.call("a", fetch, "a"), list[str])
+    assert_type(list(job.gather("a", [send.job("a")], timeout=1).results()), list[int])
+    assert_type([it.result async for it in (await other.gather("a", map(send.job, "ab"))).outcomes("completed")], list[int])
+    assert_type(app.client.start_batch([send.options(group=None).job("a"), {"payload": 1}]).result(), quorate.Counts)
+    job.call("a", {"type": "send", "payload": {"to": "a"}})
+    job.call("a", send, 1)  # type: ignore[call-overload]
+    job.gather("a", [send.add("a")])  # type: ignore[arg-type]

@@ -27,8 +27,9 @@ async def gather(
     )
 
     async def produce(call: Call) -> None:
+        send = partial(_send_page, workflow, name, items)
         try:
-            is_added = await workflow.scheduler.add_children(call, items.total, partial(_send_page, workflow, name, items))
+            is_added = _has_ended(call.value) or await workflow.scheduler.add_children(call, items.total, send)
         except IdConflict:
             raise Refuse(mismatch) from None
         if is_added:
@@ -50,6 +51,11 @@ async def gather(
 async def call(workflow: Workflow, name: str, item: ChildItems) -> Any:
     """Return the result of a set's only child."""
     return await anext((await gather(workflow, name, item)).results())
+
+
+def _has_ended(saved: dict[str, Any] | None) -> bool:
+    """Return whether an unread wait has a set's final counts, as it does when the children have woken the job."""
+    return saved is not None and isinstance(saved["value"], dict) and saved["value"].keys() >= {"added", "unfinished"}
 
 
 async def _send_page(workflow: Workflow, name: str, items: ChildItems, offset: int, is_empty: bool) -> int | None:

@@ -85,9 +85,9 @@ class AsyncChildren(Generic[R]):
     def _outcome(self, row: Mapping[str, Any]) -> Outcome[R]:
         index, result, reason = row["index"], row.get("result"), None
         if row.get("omitted"):
-            reason = row.get("omitted_reason") or "it exceeded the limits on the results of children"
+            reason = row["omitted_reason"]
         elif is_cut(result):
-            reason = "it exceeded 256 KiB, so the child's worker truncated it"
+            reason = f"the result of child {index} exceeded 256 KiB, so its worker truncated it"
         codec = self._codecs[index] if row["state"] == "completed" and index < len(self._codecs) else None
         return Outcome(index, row.get("work_id"), row["state"], row.get("error"), reason, result, codec)
 

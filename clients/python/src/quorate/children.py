@@ -66,7 +66,7 @@ class Outcome(Generic[R_co]):
     state: ChildState
     #: The first 256 bytes of its error.
     error: str | None = None
-    #: The limit that has cost its result, if any.
+    #: Why its result is missing, with the name of the limit.
     omitted_reason: str | None = None
     _result: Any = field(default=None, repr=False)
     _codec: ValueCodec | None = field(default=None, repr=False, compare=False)
@@ -80,5 +80,5 @@ class Outcome(Generic[R_co]):
     def result(self) -> R_co:
         """What the child returned; `None` unless it completed. Raises `LookupError` if the result is omitted."""
         if self.omitted:
-            raise LookupError(f"the result of child {self.id or self.index} is omitted: {self.omitted_reason}")
+            raise LookupError(self.omitted_reason)
         return cast(R_co, self._result if self._codec is None else self._codec.load(self._result))
