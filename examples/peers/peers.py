@@ -23,9 +23,8 @@ def peer(name: str, rank: int) -> quorate.Worker:
 def play(player: str, tasks: int) -> Counter[str]:
     """Have tasks rendered, and return how many each peer did."""
     with quorate.Client() as queue:
-        scenes = [{"complexity": number} for number in range(tasks)]
-        added = queue.add_all(scenes, queue="tasks", share=player)
-        return Counter(job.result["peer"] for job in queue.wait_all(added))
+        scenes = ({"payload": {"complexity": number}, "queue": "tasks", "share": player} for number in range(tasks))
+        return Counter(result["peer"] for result in queue.start_batch(scenes).results())
 
 
 if __name__ == "__main__":
