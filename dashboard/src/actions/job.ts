@@ -1,7 +1,8 @@
 // Actions on a single job.
 import { call, CallError } from "../api/client";
+import { isBatch } from "../api/jobs";
 import { parseExactly, pretty } from "../api/json";
-import type { Job } from "../api/types.gen";
+import type { GetResponse, Job } from "../api/types.gen";
 import { command, flags } from "../text/command";
 import { capitalize, shortKey } from "../text/format";
 import { parseWholeNumber } from "../text/parse";
@@ -18,15 +19,26 @@ export function parsePayload(text: string, noun = "payload"): unknown {
   }
 }
 
-export function jobAction(verb: Verb, work_id: string): Action {
+/** What an action on a parent or a batch does to its children. */
+function effectOnChildren(verb: Verb, job: Job): string {
+  if (verb === "cancel") return "Its unfinished children are cancelled too, and so are their children.";
+  if (verb === "discard") return "Its unfinished children are cancelled, and the others remain as ordinary jobs.";
+  const exception = isBatch(job) ? "" : ", unless the job has already handled their failure";
+  return `Its failed, cancelled and expired children are retried too${exception}. Completed children don't run again.`;
+}
+
+export function jobAction(verb: Verb, job: GetResponse): Action {
+  const { work_id, children } = job;
   const { tone, done, effect } = VERBS[verb];
   const label = capitalize(verb);
+  const asks = verb !== "retry" || children !== undefined;
+  const text = children ? `${effectOnChildren(verb, job)} ${effect}` : effect;
   return {
-    label: verb === "retry" ? label : `${label}…`,
+    label: asks ? `${label}…` : label,
     tone,
     requires: CALLS[verb],
     command: command(verb, work_id),
-    confirm: verb === "retry" ? undefined : { title: `${label} ${work_id}?`, text: effect, button: `${label} the job` },
+    confirm: asks ? { title: `${label} ${work_id}?`, text, button: `${label} the ${isBatch(job) ? "batch" : "job"}` } : undefined,
     run: () => (verb === "retry" ? retry(work_id) : call(CALLS[verb], {}, { work_id })).then(() => `${work_id} ${done}`),
   };
 }
@@ -57,7 +69,7 @@ function retryIgnoringDependencies(work_id: string, fresh?: true): Action {
   };
 }
 
-export function startJobOver(work_id: string): Action {
+export function startJobOver({ work_id, children }: GetResponse): Action {
   return {
     label: "Start over…",
     tone: "danger",
@@ -65,7 +77,10 @@ export function startJobOver(work_id: string): Action {
     command: command("retry", work_id, "--fresh"),
     confirm: {
       title: `Start ${work_id} over?`,
-      text: "The job forgets its steps, checkpoint and signals, so every step runs again. To resume where it stopped, use Retry.",
+      text:
+        "The job forgets its steps, checkpoint and signals, so every step runs again. " +
+        (children ? "Its unfinished children are cancelled, and it adds all of its children again. " : "") +
+        "To resume where it stopped, use Retry.",
       button: "Forget and retry",
     },
     run: () => retry(work_id, true).then(() => `${work_id} starts over`),

@@ -9,6 +9,12 @@ export const RETRYING: JobState[] = ["scheduled", "pending"];
 /** The states in which a moved dead letter can return to its source queue. */
 export const CAN_MOVE_BACK: JobState[] = [...WAITING, "failed", "expired"];
 
+/** The tag that has the id of a child job's parent. */
+export const PARENT_TAG = "quorate.parent";
+
+/** A batch only waits for its children. No worker runs it. */
+export const isBatch = ({ work_type }: Job) => work_type === "quorate.batch";
+
 /** During a disk or memory shortage, the server records `-` instead of an attempt's worker. */
 export const knownWorker = (nodeId: string | undefined) => (nodeId === "-" ? undefined : nodeId);
 

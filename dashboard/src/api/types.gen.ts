@@ -160,6 +160,49 @@ export type ChangeResponse = {
   work_id: JobId;
 };
 
+export type ChildCounts = {
+  added: number;
+  cancelled: number;
+  completed: number;
+  expired: number;
+  failed: number;
+  total: number;
+  unfinished: number;
+};
+
+export type ChildRow = {
+  error: string | null;
+  index: number;
+  omitted: boolean;
+  omitted_reason?: string;
+  result: unknown;
+  state: ChildState;
+  work_id: (JobId | null);
+};
+
+export type ChildState = ("unfinished" | "completed" | "failed" | "cancelled" | "expired");
+
+export type ChildrenResponse = {
+  counts: ChildCounts;
+  digest?: string;
+  items: Array<ChildRow>;
+  name: StepName;
+  next: number | null;
+  rev: Rev;
+  work_id: JobId;
+};
+
+export type ChildrenSummary = {
+  added: number;
+  cancelled: number;
+  completed: number;
+  expired: number;
+  failed: number;
+  name: StepName;
+  total: number;
+  unfinished: number;
+};
+
 export type Code = ("invalid_json" | "invalid_argument" | "unauthorized" | "forbidden" | "not_found" | "method_not_allowed" | "stale_token" | "stale_session" | "wrong_state" | "id_conflict" | "dependency_cycle" | "payload_too_large" | "queue_full" | "rate_limited" | "too_many_waiters" | "no_leader" | "not_ready" | "shutting_down" | "disk_full" | "memory_full" | "outcome_unknown");
 
 export type CountBy = ("state");
@@ -293,6 +336,7 @@ export type GetResponse = {
   attempts: Array<Attempt>;
   attempts_lost?: number;
   changes?: Array<JobEdit>;
+  children?: ChildrenSummary;
   dead_letter_of?: QueueName;
   dependencies?: Array<RelatedJob>;
   dependents?: Array<RelatedJob>;
@@ -745,6 +789,7 @@ export type SavedResponse = {
   errors?: Record<string, SavedError>;
   number: number;
   order?: Array<Array<string>>;
+  postpone_ms?: number;
   read_only?: boolean;
   restarts?: number;
   rev: Rev;
@@ -1001,6 +1046,7 @@ export type UsageStep = ("hour" | "day");
 export type WaitStatus = "waiting" | "signalled" | "timed_out";
 
 export type WaitSummary = {
+  children?: ChildCounts;
   name: StepName;
   sleep: boolean;
   status: WaitStatus;
@@ -1325,6 +1371,18 @@ export interface Calls {
     body: ChangeRequest;
     answer: ChangeResponse;
   };
+  "GET /work/children/{work_id}": {
+    parameters: {
+      work_id: JobId;
+      name?: StepName;
+      state?: Array<ChildState>;
+      after?: number;
+      limit?: number;
+      token?: Token;
+    };
+    body: undefined;
+    answer: ChildrenResponse;
+  };
   "GET /work/count": {
     parameters: {
       queue?: QueueName;
@@ -1519,6 +1577,7 @@ export const SCOPES: Record<keyof Calls, Scope[]> = {
   "POST /work/bulk": ["admin","manage"],
   "POST /work/cancel": ["work","manage"],
   "POST /work/change": ["work","manage"],
+  "GET /work/children/{work_id}": ["read","claim"],
   "GET /work/count": ["read"],
   "POST /work/discard": ["work","manage"],
   "GET /work/errors": ["read"],

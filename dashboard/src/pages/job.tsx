@@ -1,10 +1,11 @@
 // One job: its timeline, error, output, payload and attempts.
 import { groupAction } from "../actions/bulk";
 import { editJob, jobAction, moveJobBack, runJobNow, sendSignal, startJobOver, wakeJob } from "../actions/job";
-import { CAN_MOVE_BACK, ENDED, fractionOf, HELD, knownWorker, WAITING } from "../api/jobs";
+import { CAN_MOVE_BACK, ENDED, fractionOf, HELD, isBatch, knownWorker, PARENT_TAG, WAITING } from "../api/jobs";
 import { pretty } from "../api/json";
 import { STALE, useLive } from "../api/live";
 import type { Attempt, Job, WaitSummary } from "../api/types.gen";
+import { Children } from "../parts/children";
 import { groupQuery, useErrorGroups } from "../parts/error-groups";
 import { JobName } from "../parts/job-name";
 import { Output } from "../parts/output";
@@ -50,6 +51,8 @@ export function JobPage({ name: id }: { name: string }) {
   const { state, attempts, depends_min, dead_letter_of, saved } = job;
   const wait = saved?.waits.find(({ name }) => name === saved.waiting_for);
   const problem = currentError(job);
+  const parent = job.tags[PARENT_TAG];
+  const isWorkerJob = !isBatch(job);
   return (
     <>
       <Header
@@ -58,7 +61,17 @@ export function JobPage({ name: id }: { name: string }) {
             <span class="id">
               {id} <CopyButton text={id} label="Copy the id" />
             </span>{" "}
-            {wait ? <Waiting wait={wait} /> : <Summary job={job} />}
+            {isWaiting && !isWorkerJob ? "Waiting for its children." : wait ? <Waiting wait={wait} /> : <Summary job={job} />}
+            {parent && (
+              <>
+                {" "}
+                Child of{" "}
+                <a class="link" href={href("jobs", parent)}>
+                  <LongKey text={parent} />
+                </a>
+                .
+              </>
+            )}
           </>
         }
         parent="jobs"
@@ -69,13 +82,17 @@ export function JobPage({ name: id }: { name: string }) {
         }
       >
         {dead_letter_of && CAN_MOVE_BACK.includes(state) && !job.tombstone && <ActionButton action={moveJobBack(id, dead_letter_of)} />}
-        {ENDED.includes(state) && !job.tombstone && <ActionButton action={jobAction("retry", id)} />}
-        {ENDED.includes(state) && state !== "completed" && saved && <ActionButton action={startJobOver(id)} />}
-        {wait && !wait.topics && <ActionButton action={wait.sleep ? wakeJob(id, wait.name) : sendSignal(id, wait.name)} />}
-        {state === "scheduled" && !wait && <ActionButton action={runJobNow(id)} />}
-        {(isWaiting || state === "failed") && <ActionButton action={editJob(job)} />}
-        {!ENDED.includes(state) && <ActionButton action={jobAction("cancel", id)} />}
-        {state === "failed" && <ActionButton action={jobAction("discard", id)} />}
+        {ENDED.includes(state) && !job.tombstone && (isWorkerJob || state !== "completed") && (
+          <ActionButton action={jobAction("retry", job)} />
+        )}
+        {ENDED.includes(state) && state !== "completed" && saved && isWorkerJob && <ActionButton action={startJobOver(job)} />}
+        {wait && !wait.topics && !wait.children && (
+          <ActionButton action={wait.sleep ? wakeJob(id, wait.name) : sendSignal(id, wait.name)} />
+        )}
+        {state === "scheduled" && !wait && isWorkerJob && <ActionButton action={runJobNow(id)} />}
+        {(isWaiting || state === "failed") && isWorkerJob && <ActionButton action={editJob(job)} />}
+        {!ENDED.includes(state) && <ActionButton action={jobAction("cancel", job)} />}
+        {state === "failed" && <ActionButton action={jobAction("discard", job)} />}
       </Header>
       {why && (
         <p class="callout">
@@ -90,10 +107,15 @@ export function JobPage({ name: id }: { name: string }) {
       {state === "failed" && job.error_group && <SameError groupId={job.error_group} />}
       <div class="with-aside">
         <div>
-          <Progress job={job} />
-          {saved && <Saved job={job} saved={saved} />}
-          <ValuePanel title="Result" value={job.result} />
-          <ValuePanel title="Payload" value={job.payload} />
+          <Children job={job} />
+          {isWorkerJob && (
+            <>
+              <Progress job={job} />
+              {saved && <Saved job={job} saved={saved} />}
+              <ValuePanel title="Result" value={job.result} />
+              <ValuePanel title="Payload" value={job.payload} />
+            </>
+          )}
           <RelatedJobs title="Depends on" note={depends_min ? `${depends_min} must complete` : undefined} jobs={job.dependencies} />
           <RelatedJobs title="Needed by" jobs={job.dependents} />
           {attempts.length > 0 && (
@@ -110,6 +132,7 @@ export function JobPage({ name: id }: { name: string }) {
             <Command text={command("get", id)} />
             {HELD.includes(state) && <Command text={command("logs", "-f", id)} />}
             {isWaiting && <Command text={command("why", id)} />}
+            {job.children && <Command text={command("children", id)} />}
             {wait?.topics?.[0] && <Command text={command("send", ...(wait.topics[0].startsWith("-") ? ["--"] : []), id, wait.topics[0])} />}
           </Panel>
         </div>
@@ -153,7 +176,7 @@ function Summary({ job }: { job: Job }) {
   );
 }
 
-function Waiting({ wait: { name, sleep, topics, until_ms } }: { wait: WaitSummary }) {
+function Waiting({ wait: { name, sleep, topics, children, until_ms } }: { wait: WaitSummary }) {
   return (
     <>
       {topics ? (
@@ -162,7 +185,7 @@ function Waiting({ wait: { name, sleep, topics, until_ms } }: { wait: WaitSummar
         </>
       ) : (
         <>
-          {sleep ? "Sleeping at" : "Waiting for the signal"} “<LongKey text={name} />”
+          {sleep ? "Sleeping at" : children ? "Waiting for the children of" : "Waiting for the signal"} “<LongKey text={name} />”
         </>
       )}
       {until_ms && (
@@ -303,7 +326,7 @@ function Details({ job }: { job: Job }) {
           </a>
         )}
       </Fact>
-      <Fact name="Priority">{job.priority}</Fact>
+      <Fact name="Priority">{!isBatch(job) && job.priority}</Fact>
       <Fact name="Worker">
         {knownWorker(node_id) && (
           <a class="link" href={href("workers", node_id)}>
@@ -311,8 +334,8 @@ function Details({ job }: { job: Job }) {
           </a>
         )}
       </Fact>
-      <Fact name="Max. attempts">{job.max_attempts === ATTEMPTS_UNLIMITED ? "no limit" : job.max_attempts}</Fact>
-      <Fact name="Lease">{lease_ms && duration(lease_ms)}</Fact>
+      <Fact name="Max. attempts">{!isBatch(job) && (job.max_attempts === ATTEMPTS_UNLIMITED ? "no limit" : job.max_attempts)}</Fact>
+      <Fact name="Lease">{!isBatch(job) && lease_ms && duration(lease_ms)}</Fact>
       <Fact name="Needs">
         {Object.entries(needs)
           .map(([name, amount]) => `${name}: ${JSON.stringify(amount)}`)

@@ -9,6 +9,7 @@ import {
   fractionOf,
   hasNoDeadline,
   HELD,
+  isBatch,
   knownWorker,
   parametersOf,
   RETRYING,
@@ -213,13 +214,15 @@ function JobTable({ jobs, selection, onSelect }: { jobs: Job[]; selection: Job[]
                 <p class="remark">
                   {queue}
                   {attempt > (currentError(job) ? 0 : 1) && ` · ${plural(attempt, "attempt")}`}
-                  {taskOf(job) && <span class="wide"> · {work_id}</span>}
+                  {taskOf(job) && !isBatch(job) && <span class="wide"> · {work_id}</span>}
                 </p>
                 {detail && <p class="narrow remark">{detail}</p>}
               </th>
               <td class="wide soft">{detail || state}</td>
               <td class="n soft">
-                {hasNoDeadline(job) ? (
+                {isBatch(job) ? (
+                  <Time at={job.ended_at_ms ?? job.added_at_ms} />
+                ) : hasNoDeadline(job) ? (
                   "no deadline"
                 ) : (
                   <Time at={job.ended_at_ms ?? job.run_at_ms ?? job.attempts.at(-1)?.claimed_at_ms ?? job.added_at_ms} />
@@ -238,7 +241,7 @@ function detailOf(job: Job) {
   const { state, node_id, waiting_for, attempts, progress } = job;
   const error = currentError(job);
   if (error) return <span class="error-line">{firstLine(error)}</span>;
-  if (waiting_for) return `waiting at “${waiting_for}”`;
+  if (waiting_for) return isBatch(job) ? "waiting for its children" : `waiting at “${waiting_for}”`;
   const reason = attempts.at(-1)?.reason;
   if (reason && WAITING.includes(state)) return <span class="warn">released: {reason}</span>;
   const fraction = fractionOf(progress);

@@ -1,13 +1,14 @@
 // Says which job this is: its task and arguments, or its id if it has no task.
 import { useMemo } from "preact/hooks";
+import { isBatch } from "../api/jobs";
 import type { Job } from "../api/types.gen";
 import { href } from "../router";
 import { argumentsOf, taskOf } from "../text/call";
 
 /** With `link`, the name is a link of that class. */
 export function JobName({ job, link }: { job: Job; link?: string }) {
-  const preview = useMemo(() => (job.tombstone ? "" : argumentsOf(job)), [job]);
-  const task = taskOf(job);
+  const preview = useMemo(() => (job.tombstone ? "" : isBatch(job) ? "batch" : argumentsOf(job)), [job]);
+  const task = isBatch(job) ? undefined : taskOf(job);
   // Narrow lists drop the module of a path such as `shop.tasks.send`, but keep all of `mail.send`.
   const [, module, name] = /^(.+\..+\.)?(.+)$/.exec(task ?? "") ?? [];
   const title = task ? (

@@ -127,7 +127,11 @@ function outlookOf({ final, retry_in_ms, reruns }: FailedStep, state: JobState):
   return retry_in_ms ? `The next attempt is in ${elapsed(retry_in_ms)}.` : "The next attempt is due.";
 }
 
-function statusOf({ status, sleep, topics, unread }: WaitSummary, isCurrent: boolean, state: JobState): string {
+function statusOf({ status, sleep, topics, unread, children }: WaitSummary, isCurrent: boolean, state: JobState): string {
+  if (children) {
+    const total = children.total === 1 ? "1 child" : `${number(children.total)} children`;
+    return `${status === "timed_out" ? "timed out, " : ""}${number(children.completed)} of ${total} completed`;
+  }
   if (status === "signalled" && topics) return "message received";
   if (status === "signalled") return sleep ? "woken early" : `signal received${unread ? ", unread" : ""}`;
   if (status === "timed_out") return sleep ? "slept" : "timed out";
