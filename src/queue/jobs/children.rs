@@ -12,6 +12,7 @@ use bytes::Bytes;
 use crate::{
     CHILD_ERROR_BYTES, Change, Job, JobNumber, JobState, Rejection, SET_RESULT_BYTES_MAX,
     SavedRefusal, SetId, State, StepName, Token, WaitStatus,
+    jobs::shortage::SHORT_ERROR_BYTES,
     model::{
         children::{ChildSet, RowKey, Sweep},
         job::{EndState, Phase},
@@ -50,12 +51,11 @@ impl State {
             // Otherwise the sweep would cancel what is now an ordinary job.
             return self.remove_row(key);
         }
+        let error_bytes = if self.is_short { SHORT_ERROR_BYTES } else { CHILD_ERROR_BYTES };
         let mut text = match end {
             Some(EndState::Completed) => job.report().and_then(|report| report.result.clone()),
             Some(EndState::Failed) => error_of(job).map(|error| {
-                Bytes::copy_from_slice(
-                    error[..error.floor_char_boundary(CHILD_ERROR_BYTES)].as_bytes(),
-                )
+                Bytes::copy_from_slice(error[..error.floor_char_boundary(error_bytes)].as_bytes())
             }),
             _ => None,
         };
@@ -149,10 +149,10 @@ impl State {
         }
         let (job, is_batch) = (self.job_numbered(parent), self.is_batch(parent));
         let (last, runs) = (job.last_token(), job.dead_letter_of().is_none());
-        let mut reopened = Vec::new();
+        let (mut reopened, now) = (Vec::new(), self.clock);
         self.edit_sets(parent, |set| {
             if set.unhandled_in.take().is_some_and(|token| Some(token) == last) || !set.is_read {
-                set.is_read = false;
+                (set.is_read, set.paged_at) = (false, now);
                 if runs {
                     // An unfinished child may be purged, and not cleared yet.
                     set.sweep =

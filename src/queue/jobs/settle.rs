@@ -252,6 +252,10 @@ impl State {
         };
         let job = self.job_numbered(number);
         let is_unstarted = is_unstarted && !job.last_attempt_has(AttemptFlags::STARTED);
+        let is_snooze =
+            delay_ms > 0 && !is_unstarted && !job.last_attempt_has(AttemptFlags::WAITED);
+        let backoff = is_snooze.then(|| self.page_backoff(number)).flatten();
+        let (backoff_ms, awaits_children) = backoff.unwrap_or_default();
         let ran_before =
             job.attempts.iter().nth_back(1).is_some_and(|it| !it.has(AttemptFlags::UNSTARTED));
         let ended = AttemptOutcome {
@@ -259,11 +263,12 @@ impl State {
             ..AttemptOutcome::plainly(AttemptEnd::Released, self.wall)
         };
         let is_due = |at| is_unstarted && !ran_before && !job.ages() && at <= self.promised_clock();
-        // A drain after progress, or a step's backoff. A snooze ages the job, because nothing else would end a loop of them.
+        // A drain after progress, or a backoff of a step or a page. A snooze ages the job, because nothing else would end a loop of them.
         let restarts_age = self.version >= Version::EIGHTH
             && !is_unstarted
             && (delay_ms == 0 && job.last_attempt_has(AttemptFlags::ADVANCED)
-                || self.had_step_backoff(job));
+                || self.had_step_backoff(job)
+                || awaits_children);
         let phase = if job.has_unsaved_outcomes() {
             self.ending(EndState::Failed)
         } else if self.ends_as_superseded(job) {
@@ -274,7 +279,7 @@ impl State {
         } else {
             let not_before = job.holds().and_then(|holds| holds.not_before).unwrap_or_default();
             self.phase_after(Delay::For(
-                delay_ms.max(not_before.0.saturating_sub(self.promised_clock().0)),
+                delay_ms.max(backoff_ms).max(not_before.0.saturating_sub(self.promised_clock().0)),
             ))
         };
         self.transition(number, changes, |job| {

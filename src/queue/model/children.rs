@@ -6,8 +6,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    AddWithConditions, JobId, JobNumber, JobState, QueueName, Rev, StepName, Token, WorkType,
-    model::job::EndState,
+    AddWithConditions, ClockMs, JobId, JobNumber, JobState, QueueName, Rev, StepName, Token,
+    WorkType, model::job::EndState,
 };
 
 /// The most children of one set.
@@ -106,6 +106,8 @@ pub(crate) struct ChildSet {
     pub(crate) result_bytes: u64,
     /// The queues that any descendant has had. One more than [`SET_QUEUES_MAX`] stands for all.
     pub(crate) queues: Vec<QueueName>,
+    /// When the set was created or reopened, or last got a whole page.
+    pub(crate) paged_at: ClockMs,
     /// The work that the rows still need, and the index at which it continues.
     pub(crate) sweep: Option<(Sweep, u32)>,
     /// Whether the parent has got the outcome, as in its wait.

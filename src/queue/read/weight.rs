@@ -92,7 +92,7 @@ const RETENTION: StateFootprint = size(0, 300);
 const REMAINS: StateFootprint = size(170, 41);
 /// With its entries in the indexes of sweeps and of open sets.
 const FAMILY: StateFootprint = size(230, 41);
-const CHILD_SET: StateFootprint = size(190, 100);
+const CHILD_SET: StateFootprint = size(198, 108);
 const CHILD_ROW: StateFootprint = size(210, 68);
 const LOST_DEPENDENCY: StateFootprint = size(80, 24);
 const QUEUE: StateFootprint = size(650, 174);
@@ -169,9 +169,10 @@ impl State {
     }
 
     fn reserved(&self) -> StateFootprint {
-        // A unique job may also have to remember a `Retry-After`.
-        let reserved =
-            SHORT_ATTEMPT * self.indexes.untried + (REPORT + HOLDS) * self.indexes.uniques.len();
+        // A unique job may also have to remember a `Retry-After`, and a child's row its error.
+        let reserved = SHORT_ATTEMPT * self.indexes.untried
+            + (REPORT + HOLDS) * self.indexes.uniques.len()
+            + text(SHORT_ERROR_BYTES) * self.indexes.children.rows.len();
         reserved * usize::from(self.version >= Version::SEVENTH)
     }
 

@@ -11,6 +11,9 @@ use crate::{
     state::FoundJobOrTombstone,
 };
 
+/// The longest time that a parent backs off after a rejected page, ms.
+const BACKOFF_MS_MAX: u64 = 600_000;
+
 /// What a page continues.
 enum Target {
     /// The page adds nothing, and gets this reply.
@@ -76,6 +79,7 @@ impl State {
         };
         let counts =
             set.and_then(|id| self.child_set(id)).map(|set| set.counts).unwrap_or_default();
+        let (end, now) = (page.end(), self.clock);
         let (queues, children) = self.check_children(&mut page, parent, set, counts)?;
         let parent = match (&page.owner, parent) {
             (SetOwner::Lease(token), Some(parent)) => {
@@ -107,10 +111,21 @@ impl State {
         self.edit_set(id, |set| {
             set.counts.unfinished += added - counts.added;
             set.counts.added = added;
+            if u64::from(added) == end {
+                set.paged_at = now;
+            }
         });
         self.record_queues(id, &queues);
         self.settle_set(id, changes);
         Ok(self.child_set(id).expect("the set was just edited").reply(CallEffect::First))
+    }
+
+    /// For a parent whose worker releases it before a set has all its children: the shortest delay, ms, and whether any of those
+    /// children is unfinished. Parents come before their children, so with a fixed delay their replays could take every slot.
+    pub(crate) fn page_backoff(&self, parent: JobNumber) -> Option<(u64, bool)> {
+        let set = self.families.get(&parent)?.live().next_back()?;
+        let delay_ms = (self.clock.0.saturating_sub(set.paged_at.0) / 2).min(BACKOFF_MS_MAX);
+        (set.counts.added < set.counts.total).then_some((delay_ms, set.counts.unfinished > 0))
     }
 
     /// What a page would add to the state.
@@ -267,6 +282,7 @@ impl State {
             completed_rows: 0,
             result_bytes: 0,
             queues: Vec::new(),
+            paged_at: self.clock,
             sweep: None,
             is_read: false,
             unhandled_in: None,

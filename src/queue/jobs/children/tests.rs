@@ -1,1 +1,519 @@
-//! Tests of child sets, one rule at a time.
+//! Tests of child sets, one rule at a time. The parent is the job `a` in the queue `default`, and children are in `kids`.
+
+mod older_features;
+
+use std::{convert::Infallible, ops::Range};
+
+use bytes::Bytes;
+
+use crate::{
+    JobState::{Blocked, Cancelled, Completed, Expired, Failed, Pending, Scheduled},
+    state::tests::{
+        Fixture, grant_in, held, id_of, job, job_in,
+        resuming::{cancel, signal, step, wait, within},
+    },
+    *,
+};
+
+const HOUR_MS: u64 = 3_600_000;
+
+/// A page of the set `name`. Its children are called `{name}0`, `{name}1` and so on.
+fn page(parent: &str, owner: SetOwner, name: &str, total: u32, indexes: Range<u32>) -> AddChildren {
+    let offset = indexes.start;
+    let jobs = indexes.map(|index| job_in(&format!("{name}{index}"), "kids", "t", 50)).collect();
+    let add = AddWithConditions { jobs, conditions: Vec::new(), private: [].into() };
+    AddChildren {
+        parent: id_of(parent),
+        owner,
+        name: name.parse().unwrap(),
+        total,
+        digest: None,
+        offset,
+        add,
+    }
+}
+
+fn of_holder(grant: &Grant, name: &str, total: u32, indexes: Range<u32>) -> AddChildren {
+    page(grant.job.as_str(), SetOwner::Lease(grant.token), name, total, indexes)
+}
+
+/// A page of the batch `a`.
+fn of_batch(total: u32, indexes: Range<u32>) -> AddChildren {
+    page("a", SetOwner::Batch("default".parse().unwrap()), "c", total, indexes)
+}
+
+impl From<AddChildren> for Command {
+    fn from(page: AddChildren) -> Self {
+        Self::AddChildren(Box::new(page))
+    }
+}
+
+fn empty(steps_max: u32) -> Fixture {
+    let mut bench = Fixture::with_limits(Limits { steps_max, ..Limits::default() });
+    bench.run(Command::Switch(Version::EIGHTH)).unwrap();
+    bench
+}
+
+/// A state in which a worker holds `a`.
+fn holding() -> (Fixture, Grant) {
+    let mut bench = empty(600);
+    bench.add(job("a")).unwrap();
+    let grant = bench.claim();
+    (bench, grant)
+}
+
+/// A state in which `a` waits for the set `c`.
+fn waiting(total: u32) -> Fixture {
+    let (mut bench, grant) = holding();
+    bench.gather(&grant, "c", total);
+    bench
+}
+
+fn batch(total: u32) -> Fixture {
+    let mut bench = empty(600);
+    bench.added(of_batch(total, 0..total));
+    bench
+}
+
+fn callback(id: &str, on_dependency_failure: OnDependencyFailure) -> NewJob {
+    NewJob { depends_on: vec![id_of("a")], on_dependency_failure, ..job_in(id, "later", "t", 50) }
+}
+
+impl Fixture {
+    #[track_caller]
+    fn added(&mut self, page: impl Into<Command>) -> u32 {
+        match self.run(page.into()) {
+            Ok(CommandReply::ChildrenAdded { added, .. }) => added,
+            other => panic!("unexpected reply to a page: {other:?}"),
+        }
+    }
+
+    fn gather(&mut self, grant: &Grant, name: &str, total: u32) {
+        self.added(of_holder(grant, name, total, 0..total));
+        assert_eq!(self.waited(grant, name), WaitStatus::Waiting);
+    }
+
+    #[track_caller]
+    fn waited(&mut self, grant: &Grant, name: &str) -> WaitStatus {
+        match self.run(wait(grant, name, 100 * HOUR_MS)) {
+            Ok(CommandReply::Waited { status, .. }) => status,
+            other => panic!("unexpected reply to a wait: {other:?}"),
+        }
+    }
+
+    #[track_caller]
+    fn claim_in(&mut self, queue: &str) -> Grant {
+        let claim = Claim { queues: vec![queue.parse().unwrap()], ..self.fresh_claim() };
+        grant_in(&self.claim_with(claim)[0]).clone()
+    }
+
+    /// Completes the next child with this result.
+    fn succeed(&mut self, result: impl Into<Bytes>) {
+        let holding = held(&self.claim_in("kids"));
+        self.run_all([Command::Complete(Complete {
+            holding,
+            result: Some(result.into()),
+            then: Vec::new(),
+        })]);
+    }
+
+    /// Fails the next child for good.
+    fn fail_child(&mut self) {
+        let holding = held(&self.claim_in("kids"));
+        self.run_all([Command::Fail(Fail {
+            holding,
+            error: Some("é".repeat(200).into()),
+            retry: Retry::Never,
+        })]);
+    }
+
+    /// Lets the parent read the set `c`, and fail with these unhandled names.
+    fn read_and_fail(&mut self, forget: &[&str]) {
+        let grant = self.claim_in("default");
+        assert_ne!(self.waited(&grant, "c"), WaitStatus::Waiting);
+        let names = forget.iter().map(|name| name.parse().unwrap()).collect();
+        self.run_all([Command::MarkAttempt(held(&grant), AttemptMark::Forget(names))]);
+        self.fail(&grant, Retry::Never).unwrap();
+    }
+
+    fn retry(&mut self, id: &str) -> Result<CommandReply, Rejection> {
+        self.act(Action::RetryJob(id_of(id)))
+    }
+
+    fn configure(&mut self, queue: &str, edit: impl FnOnce(&mut ConfigureQueue)) {
+        let mut configure = ConfigureQueue::from(SetQueue::unchanged(queue.parse().unwrap()));
+        edit(&mut configure);
+        self.act(Action::ConfigureQueue(Box::new(configure))).unwrap();
+    }
+
+    fn states<const N: usize>(&self, ids: [&str; N]) -> [JobState; N] {
+        ids.map(|id| self.state_of(id))
+    }
+
+    fn set(&self) -> SetView<'_> {
+        self.state.children(&id_of("a")).unwrap().set(None).unwrap()
+    }
+
+    fn rows(&self) -> Vec<RowView> {
+        self.set().rows(0..u32::MAX, |_| true).collect()
+    }
+
+    /// The unfinished, completed and unsuccessful children of the newest set.
+    fn tally(&self) -> [u32; 3] {
+        let counts = self.set().counts;
+        [counts.unfinished, counts.completed, counts.unsuccessful()]
+    }
+
+    fn catch_up(&mut self, ms: u64) {
+        self.pass(ms);
+        while self.state.deadlines().is_behind {
+            self.pass(0);
+        }
+    }
+
+    fn has_no_sets(&self) -> bool {
+        self.state.families.is_empty() && self.state.rows.is_empty()
+    }
+}
+
+fn reason(result: Result<CommandReply, Rejection>) -> SavedRefusal {
+    match result {
+        Err(Rejection::Saved { reason, .. }) => reason,
+        other => panic!("expected a refusal, got {other:?}"),
+    }
+}
+
+#[test]
+fn rows_follow_their_jobs_and_outlast_them() {
+    let mut bench = waiting(3);
+    bench.succeed("7");
+    bench.fail_child();
+    assert_eq!(bench.tally(), [1, 1, 1]);
+    assert_eq!(bench.rows()[1].error, Some("é".repeat(128)));
+    bench.retry("c1").unwrap();
+    assert_eq!((bench.tally(), bench.rows()[1].error.clone()), ([2, 1, 0], None));
+    bench.catch_up(HOUR_MS);
+    bench.catch_up(HOUR_MS);
+    assert_eq!(
+        (bench.state.job(&id_of("c0")), bench.rows()[0].result.clone()),
+        (None, Some("7".into()))
+    );
+}
+
+#[test]
+fn the_wait_ends_with_the_last_child() {
+    let mut bench = waiting(2);
+    bench.succeed("1");
+    assert_eq!(bench.state_of("a"), Scheduled);
+    bench.fail_child();
+    let grant = bench.claim_in("default");
+    assert_eq!(bench.waited(&grant, "c"), WaitStatus::Signalled);
+    bench.added(of_holder(&grant, "none", 0, 0..0));
+    assert_eq!(bench.waited(&grant, "none"), WaitStatus::Signalled);
+}
+
+#[test]
+fn pages_skip_known_indexes_and_leave_no_gap() {
+    let (mut bench, grant) = holding();
+    assert_eq!(bench.added(of_holder(&grant, "c", 5, 1..2)), 0);
+    for (indexes, added) in [(0..2, 2), (0..2, 2), (3..5, 2), (1..4, 4)] {
+        assert_eq!(bench.added(of_holder(&grant, "c", 5, indexes)), added);
+    }
+    assert_eq!(bench.refusal(wait(&grant, "c", 1)), SavedRefusal::PartlyAdded);
+    assert_eq!(bench.refusal(of_holder(&grant, "c", 6, 4..5).into()), SavedRefusal::OtherItems);
+    assert_eq!(bench.added(of_holder(&grant, "c", 5, 4..5)), 5);
+    // A replay gets the first run's set, whatever it sends.
+    assert_eq!((bench.added(of_holder(&grant, "c", 9, 0..9)), bench.tally()), (5, [5, 0, 0]));
+}
+
+#[test]
+fn a_set_and_a_signal_cannot_share_a_name() {
+    let (mut bench, grant) = holding();
+    bench.run_all([signal("go", "1"), of_holder(&grant, "c", 1, 0..1).into()]);
+    assert_eq!(bench.refusal(of_holder(&grant, "go", 1, 0..1).into()), SavedRefusal::NotASet);
+    assert_eq!(bench.refusal(signal("c", "1")), SavedRefusal::IsSet);
+}
+
+#[test]
+fn a_purged_parent_is_not_woken() {
+    let mut bench = empty(1);
+    for id in ["x", "y", "z"] {
+        bench.add(NewJob { delay: Delay::For(HOUR_MS), ..job(id) }).unwrap();
+    }
+    bench.add(job("a")).unwrap();
+    let grant = bench.claim();
+    bench.gather(&grant, "c", 1);
+    let child = bench.claim_in("kids");
+    bench.act(Action::PurgeQueue("default".parse().unwrap())).unwrap();
+    bench.complete(&child).unwrap();
+    assert_eq!(bench.state.job_numbered(JobNumber(3)).state(), Scheduled, "it isn't cleared yet");
+    bench.catch_up(0);
+    assert_eq!(bench.state_of("a"), Cancelled);
+}
+
+#[test]
+fn a_cancel_a_purge_and_a_timeout_reach_all_descendants() {
+    let ends: [fn(&mut Fixture); 3] = [
+        |bench| bench.run_all([cancel()]),
+        |bench| _ = bench.act(Action::PurgeQueue("default".parse().unwrap())).unwrap(),
+        |bench| {
+            bench.pass(100 * HOUR_MS);
+            let grant = bench.claim_in("default");
+            assert_eq!(bench.waited(&grant, "c"), WaitStatus::TimedOut);
+        },
+    ];
+    for end in ends {
+        let mut bench = waiting(3);
+        let (waits, fails) = (bench.claim_in("kids"), bench.claim_in("kids"));
+        bench.added(of_holder(&waits, "g", 1, 0..1));
+        bench.run_all([
+            wait(&waits, "g", WAIT_TIMEOUT_MS_MAX),
+            of_holder(&fails, "h", 1, 0..1).into(),
+        ]);
+        bench.fail(&fails, Retry::Never).unwrap();
+        assert_eq!(bench.state_of("h0"), Pending, "a failed parent's children continue");
+        end(&mut bench);
+        assert_eq!(bench.states(["c0", "c2", "g0", "h0"]), [Cancelled; 4]);
+    }
+}
+
+#[test]
+fn an_expired_parent_cancels_its_children() {
+    let mut bench = empty(600);
+    bench.configure("default", |it| it.retries.max_age_ms = Patch::Set(1000));
+    bench.add(job("a")).unwrap();
+    let grant = bench.claim();
+    bench.added(of_holder(&grant, "c", 1, 0..1));
+    bench.release(&grant).unwrap();
+    bench.pass(1000);
+    assert_eq!(bench.states(["a", "c0"]), [Expired, Cancelled]);
+}
+
+#[test]
+fn a_retry_reopens_only_the_sets_that_the_parent_has_not_handled() {
+    for (forget, child) in [(&["c"][..], Pending), (&[], Failed)] {
+        let mut bench = waiting(2);
+        bench.succeed("1");
+        bench.fail_child();
+        bench.read_and_fail(forget);
+        bench.retry("a").unwrap();
+        assert_eq!(bench.states(["c0", "c1"]), [Completed, child]);
+        let grant = bench.claim_in("default");
+        assert_eq!(bench.waited(&grant, "c") == WaitStatus::Waiting, child == Pending);
+    }
+}
+
+#[test]
+fn a_retry_is_recursive_and_clears_the_deadline() {
+    let mut bench = waiting(1);
+    let child = bench.claim_in("kids");
+    bench.gather(&child, "g", 1);
+    bench.pass(100 * HOUR_MS);
+    bench.read_and_fail(&["c"]);
+    assert_eq!(bench.states(["c0", "g0"]), [Cancelled; 2]);
+    bench.retry("a").unwrap();
+    assert_eq!(bench.states(["c0", "g0"]), [Pending; 2]);
+    let grant = bench.claim_in("default");
+    assert_eq!(bench.waited(&grant, "c"), WaitStatus::Waiting);
+}
+
+#[test]
+fn a_child_can_be_retried_until_its_parent_has_read_its_outcome() {
+    let mut bench = waiting(2);
+    bench.succeed("1");
+    bench.fail_child();
+    assert_eq!(reason(bench.retry("c0")), SavedRefusal::ChildCompleted);
+    bench.retry("c1").unwrap();
+    let grant = bench.claim_in("default");
+    assert_eq!(bench.waited(&grant, "c"), WaitStatus::Waiting);
+    bench.fail_child();
+    bench.read_and_fail(&[]);
+    assert_eq!(reason(bench.retry("c1")), SavedRefusal::ChildRead);
+    let all = RetryJobs { queue: "kids".parse().unwrap(), state: Failed, limit: 9 };
+    assert_eq!(bench.state.retriable(&all), []);
+}
+
+#[test]
+fn a_dropped_set_cancels_its_unfinished_children_and_frees_the_others() {
+    let drops: [fn(&mut Fixture, &Grant); 5] = [
+        |bench, grant| _ = bench.complete(grant).unwrap(),
+        |bench, grant| {
+            bench.run_all([Command::Restart(Box::new(Restart {
+                holding: held(grant),
+                value: "1".into(),
+            }))])
+        },
+        |bench, grant| {
+            _ = bench
+                .fail(grant, Retry::Never)
+                .and_then(|_| bench.act(Action::DiscardJob(id_of("a"))))
+                .unwrap()
+        },
+        |bench, grant| {
+            _ = bench.fail(grant, Retry::Never).and_then(|_| bench.retry_from(None)).unwrap()
+        },
+        |bench, grant| {
+            _ = bench.fail(grant, Retry::Never).and_then(|_| bench.retry_from(Some("c"))).unwrap()
+        },
+    ];
+    for drop in drops {
+        let (mut bench, grant) = holding();
+        bench.added(of_holder(&grant, "c", 2, 0..2));
+        bench.succeed("1");
+        drop(&mut bench, &grant);
+        assert!(bench.has_no_sets() && bench.saved().waits().next().is_none());
+        assert_eq!(bench.state_of("c1"), Cancelled);
+        bench.retry("c0").unwrap();
+    }
+}
+
+#[test]
+fn a_retry_from_a_later_step_keeps_a_read_set() {
+    let mut bench = waiting(1);
+    bench.fail_child();
+    let grant = bench.claim_in("default");
+    bench.run_all([wait(&grant, "c", 1), step(&grant, "refund", "1")]);
+    bench.fail(&grant, Retry::Never).unwrap();
+    bench.retry_from(Some("refund")).unwrap();
+    assert_eq!((bench.tally(), bench.set().is_read), ([0, 0, 1], true));
+}
+
+#[test]
+fn a_batch_ends_with_its_counts_and_no_worker_gets_it() {
+    let mut bench = batch(2);
+    bench.succeed("1");
+    bench.fail_child();
+    assert_eq!(bench.view().error.as_deref(), Some("1 of 2 children were unsuccessful: 1 failed"));
+    assert_eq!(reason(bench.retry_from(None)), SavedRefusal::IsBatch);
+    bench.retry("a").unwrap();
+    assert_eq!(bench.claim_ids(|it| it.queues = vec!["default".parse().unwrap()]), [""; 0]);
+    bench.succeed("2");
+    let counts = r#"{"total":2,"added":2,"unfinished":0,"completed":2,"failed":0,"cancelled":0,"expired":0}"#;
+    assert_eq!((bench.view().result, bench.tally()), (Some(counts.into()), [0, 2, 0]));
+    assert_eq!(reason(bench.retry("a")), SavedRefusal::IsBatch);
+    assert_eq!(batch(0).state_of("a"), Completed);
+}
+
+#[test]
+fn a_batch_stays_failed_until_it_is_retried() {
+    let mut bench = batch(1);
+    bench.fail_child();
+    bench.retry("c0").unwrap();
+    bench.succeed("1");
+    assert_eq!(bench.state_of("a"), Failed);
+    bench.retry("a").unwrap();
+    assert_eq!(bench.state_of("a"), Completed);
+}
+
+#[test]
+fn a_repeated_batch_adds_nothing_while_its_id_is_known() {
+    let mut bench = batch(1);
+    assert_eq!(bench.refusal(of_batch(2, 0..2).into()), SavedRefusal::OtherItems);
+    assert!(matches!(bench.add(job("a")), Err(Rejection::JobIdConflict { .. })));
+    bench.succeed("1");
+    bench.catch_up(HOUR_MS);
+    assert!(bench.has_no_sets());
+    assert_eq!((bench.added(of_batch(1, 0..1)), bench.state.totals().total), (1, 0));
+    let (mut bench, _) = holding();
+    assert!(matches!(bench.run(of_batch(1, 0..1).into()), Err(Rejection::JobIdConflict { .. })));
+}
+
+#[test]
+fn an_abandoned_batch_fails_an_hour_after_its_last_child_and_can_continue() {
+    let mut bench = empty(600);
+    bench.added(of_batch(2, 0..1));
+    bench.pass(2 * HOUR_MS);
+    bench.succeed("1");
+    bench.pass(HOUR_MS - 1);
+    assert_eq!(bench.state_of("a"), Scheduled);
+    bench.pass(1);
+    assert_eq!(bench.refusal(of_batch(2, 1..2).into()), SavedRefusal::BatchEnded);
+    bench.retry("a").unwrap();
+    bench.added(of_batch(2, 0..2));
+    bench.succeed("2");
+    assert_eq!(bench.state_of("a"), Completed);
+}
+
+#[test]
+fn a_sweep_takes_a_step_per_row_and_survives_a_snapshot() {
+    let mut bench = empty(2);
+    bench.added(of_batch(6, 0..6));
+    bench.add(callback("clean", OnDependencyFailure::Run)).unwrap();
+    bench.run_all([cancel()]);
+    for cancelled in [2, 4, 6] {
+        assert_eq!((bench.tally()[2], bench.state_of("clean")), (cancelled, Blocked));
+        let restored = State::restore(bench.state.freeze().records().map(Ok::<_, Infallible>));
+        assert_eq!(restored.unwrap(), bench.state);
+        bench.pass(0);
+    }
+    assert_eq!(bench.state_of("clean"), Pending);
+}
+
+#[test]
+fn the_results_of_a_set_share_one_budget() {
+    let mut bench = batch(5);
+    let large = Bytes::from(vec![b'7'; 100 << 20]);
+    for result in ["1".into(), large.clone(), large.clone(), large, "2".into()] {
+        bench.succeed(result);
+    }
+    let omitted = |bench: &Fixture| bench.rows().iter().map(|it| it.is_omitted).collect::<Vec<_>>();
+    assert_eq!(omitted(&bench), [false; 5], "the child still has its result");
+    bench.add(callback("report", OnDependencyFailure::Fail)).unwrap();
+    bench.catch_up(HOUR_MS);
+    assert_eq!(omitted(&bench), [false, false, false, true, false]);
+}
+
+#[test]
+fn a_shortage_postpones_new_parents_while_others_wait_for_children() {
+    let mut bench = empty(600);
+    for number in 0..8 {
+        bench.run_all([Command::SetShortage(true)]);
+        bench.add(job(&format!("p{number}"))).unwrap();
+        let grant = bench.claim_in("default");
+        assert_eq!(bench.state.postponement_ms(&grant.job), None);
+        bench.gather(&grant, &format!("c{number}-"), 1);
+    }
+    bench.add(job("a")).unwrap();
+    bench.add(job_in("other", "default", "mail", 50)).unwrap();
+    let is_postponed = |bench: &Fixture, id| bench.state.postponement_ms(&id_of(id)).is_some();
+    assert_eq!(["a", "other", "p0"].map(|id| is_postponed(&bench, id)), [true, false, false]);
+    bench.succeed("1");
+    assert!(!is_postponed(&bench, "a"));
+}
+
+#[test]
+fn a_parent_with_rejected_pages_backs_off_without_ageing() {
+    let mut bench = empty(600);
+    bench.configure("default", |it| it.retries.max_age_ms = Patch::Set(10_000));
+    bench.add(job("a")).unwrap();
+    let mut grant = bench.claim();
+    bench.added(of_holder(&grant, "c", 2, 0..1));
+    for delay_ms in [5000, 5000, 5000, 7500, 11_250] {
+        bench.run_all([Command::Release(Release { holding: held(&grant), delay_ms: 5000 })]);
+        assert_eq!(bench.view().run_at, Some(bench.stamp.wall.after(delay_ms)));
+        bench.pass(delay_ms);
+        grant = bench.claim_in("default");
+    }
+}
+
+#[test]
+fn a_row_keeps_a_short_error_in_a_shortage() {
+    let mut bench = batch(1);
+    bench.run_all([Command::SetShortage(true)]);
+    bench.fail_child();
+    assert_eq!(bench.rows()[0].error, Some("é".repeat(32)));
+}
+
+#[test]
+fn a_damaged_snapshot_of_a_set_is_refused() {
+    let mut bench = waiting(2);
+    bench.succeed("1");
+    let records: Vec<_> = bench.state.freeze().records().collect();
+    let is_of_set = |it: &Record| matches!(it, Record::Family(..) | Record::ChildRow(..));
+    for lost in (0..records.len()).filter(|position| is_of_set(&records[*position])) {
+        let mut records = records.clone();
+        records.remove(lost);
+        let restored = State::restore(records.into_iter().map(Ok::<_, Infallible>));
+        assert!(matches!(restored, Err(RestoreError::Contradiction(_))), "{lost}");
+    }
+}

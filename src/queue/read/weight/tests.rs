@@ -1,6 +1,7 @@
 //! Compares the estimated memory with the allocator's count, and the estimated snapshot size with its records, for everything
 //! that clients can make grow.
 
+mod children;
 mod workflows;
 
 use std::{collections::BTreeSet, convert::Infallible, fmt::Debug, str::FromStr};
