@@ -147,6 +147,12 @@ async fn a_token_for_some_queues_sees_no_job_of_others() {
         ("POST /work/send", json!({"work_id": "ours", "topic": "t"}), 200),
         ("POST /work/send", json!({"work_id": "theirs", "topic": "t"}), 404),
         ("POST /work/restart", json!({"work_id": "theirs", "token": held}), 404),
+        ("POST /work/children", json!({"work_id": "theirs", "token": held, "total": 0}), 404),
+        ("POST /work/children", json!({"work_id": "theirs", "queue": "mail", "total": 0}), 409),
+        ("POST /work/children", json!({"work_id": "b", "queue": "billing", "total": 0}), 403),
+        ("POST /work/children", json!({"work_id": "b", "queue": "mail", "total": 0}), 200),
+        ("GET /work/children/b", json!({}), 200),
+        ("GET /work/children/theirs", json!({}), 404),
         ("POST /work/wait", json!({"work_id": "theirs", "token": held, "name": "n"}), 404),
         (
             "POST /work/save",

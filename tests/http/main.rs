@@ -9,6 +9,7 @@ mod admin;
 mod audit;
 mod backpressure;
 mod bulk;
+mod children;
 mod claim;
 mod clients;
 mod closed;

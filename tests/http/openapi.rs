@@ -25,6 +25,8 @@ const ROUTES: &[&str] = &[
     "POST /work/signal",
     "POST /work/send",
     "POST /work/restart",
+    "POST /work/children",
+    "GET /work/children/{work_id}",
     "POST /work/announce",
     "POST /work/logs",
     "GET /work/logs/{work_id}",

@@ -61,6 +61,7 @@ async fn answers(site: &TestNode) -> Vec<(String, crate::support::Reply)> {
     post("/work/send", json!({"work_id": "e", "topic": "t"})).await;
     post("/work/announce", json!({"node_id": "w", "concurrency": 2})).await;
     post("/work/restart", held(&batch[3])).await;
+    post("/work/children", json!({"work_id": "batch", "total": 0})).await;
     post("/work/cancel", json!({"work_id": "e"})).await;
     post("/work/retry", json!({"work_id": "e"})).await;
     post("/work/discard", json!({"queue": "default"})).await;
@@ -70,6 +71,7 @@ async fn answers(site: &TestNode) -> Vec<(String, crate::support::Reply)> {
     for call in [
         "GET /work/get/a",
         "GET /work/saved/a",
+        "GET /work/children/batch",
         "GET /work/logs/a",
         "DELETE /work/logs/a",
         "GET /work/why/a",

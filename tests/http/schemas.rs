@@ -157,7 +157,10 @@ async fn answers_are_what_the_document_says() {
     post("/work/restart", holding_of(&held)).await;
     post("/work/cancel", json!({"work_id": "next"})).await;
     post("/work/claim", json!({"node_id": "w", "queues": ["empty"]})).await;
-    for id in ["a", "next", "nobody"] {
+    post("/work/children", json!({"work_id": "batch", "total": 2, "items": [{"queue": "kids"}]}))
+        .await;
+    for id in ["a", "next", "batch", "nobody"] {
+        ask("GET /work/children/{work_id}", &format!("/work/children/{id}"), "").await;
         ask("GET /work/get/{work_id}", &format!("/work/get/{id}"), "").await;
         ask("GET /work/saved/{work_id}", &format!("/work/saved/{id}"), "").await;
         ask("GET /work/logs/{work_id}", &format!("/work/logs/{id}"), "").await;

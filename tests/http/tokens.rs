@@ -29,7 +29,11 @@ const WHO: &[(&str, &str)] = &[
          GET /work/logs/{work_id}, GET /events, GET /metrics, GET /openapi.json",
     ),
     ("read add claim manage work admin", "GET /aws-key"),
-    ("read claim work admin", "GET /peers, GET /work/saved/{work_id}"),
+    (
+        "read claim work admin",
+        "GET /peers, GET /work/saved/{work_id}, GET /work/children/{work_id}",
+    ),
+    ("add claim work admin", "POST /work/children"),
     ("add work admin", "POST /work/add, POST /work/add_batch"),
     (
         "claim work admin",

@@ -48,15 +48,21 @@ fn take_the_jobs_along(page: &Page, old: &TestNetwork) {
         "queue add orders --id letter --group account; queue add orders --id next --group account
          job=$(queue claim orders --worker w); queue fail letter --token ${job#* } --no-retry",
     );
+    before.sh(
+        "echo '{}' | queue add items --file - --batch batch; queue add --id callback --after batch",
+    );
     before.run(&page.block("queue list"));
     before.run(&page.block("jq -cs"));
-    assert_eq!(before.sh("jq -r .work_id set-aside.ndjson"), "retried\nbehind");
+    assert_eq!(before.sh("jq -r .work_id set-aside.ndjson"), "retried\nbehind\nbatch\ncallback");
     before.sh("queue cancel retried");
     let new = TestNetwork::with_server();
     let after = new.client_with_token("mover", "work");
     before.copy("jobs.ndjson", &after);
     after.run(&page.block("queue add"));
     assert!(after.sh("queue claim orders --worker w").starts_with("next "));
+    assert_eq!(after.sh("queue count --queue items"), "1");
+    before.sh("queue cancel batch");
+    after.sh("job=$(queue claim items --worker w); queue cancel ${job% *}");
     for client in [&before, &after] {
         client.sh("queue cancel letter");
     }
@@ -64,5 +70,5 @@ fn take_the_jobs_along(page: &Page, old: &TestNetwork) {
                   | jq -c '{work_id, queue, work_type, payload, priority, tags, group, share, needs, run_max_ms}'";
     assert_eq!(after.sh(fields), before.sh(fields));
     let states = after.sh("queue get held; queue get later; queue get blocked; queue count");
-    assert_eq!(states, "held pending\nlater scheduled\nblocked blocked\n5");
+    assert_eq!(states, "held pending\nlater scheduled\nblocked blocked\n6");
 }

@@ -1,0 +1,124 @@
+//! Child jobs and batches over HTTP. The rules have their own tests.
+
+use serde_json::{Value, json};
+
+use crate::{
+    closed::{as_operator, closed, create, send},
+    support::TestNode,
+};
+
+/// A server, and the claim of its job `j`.
+async fn started() -> (TestNode, Value) {
+    let site = TestNode::start().await;
+    site.until_upgraded().await;
+    site.add(json!({"work_id": "j", "lease_ms": "10m"})).await;
+    let work = site.claim().await;
+    (site, work)
+}
+
+fn items(count: usize) -> Vec<Value> {
+    (0..count).map(|n| json!({"payload": n})).collect()
+}
+
+fn column(rows: &Value, field: &str) -> Value {
+    rows.as_array().unwrap().iter().map(|row| row[field].clone()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_parent_gets_its_results_in_order_with_its_wait() {
+    let (site, work) = started().await;
+    site.settle(
+        "children",
+        &work,
+        json!({"name": "c", "total": 2, "digest": "d", "items": items(2)}),
+    )
+    .await;
+    let wait = json!({"name": "c", "workflow": true});
+    assert_eq!(site.settle("wait", &work, wait.clone()).await["status"], "waiting");
+    let why = site.get("/work/why/j").await.json()["reasons"][0].clone();
+    let text = "it waits at c for its children (0 of 2 completed, 2 unfinished)";
+    assert!(
+        why["subcode"] == "children" && why["text"].as_str().unwrap().starts_with(text),
+        "{why}"
+    );
+    assert_eq!(site.job("j").await["children"]["unfinished"], 2);
+
+    let (first, second) = (site.claim().await, site.claim().await);
+    assert_eq!(first["tags"], json!({"quorate.parent": "j"}));
+    site.settle("complete", &second, json!({"result": "b"})).await;
+    site.settle("complete", &first, json!({"result": "a"})).await;
+    let value = site.settle("wait", &site.claim().await, wait).await["value"].clone();
+    assert_eq!(
+        json!([value["completed"], value["digest"], column(&value["items"], "result")]),
+        json!([2, "d", ["a", "b"]])
+    );
+    let saved = site.get("/work/saved/j?workflow=true").await.json();
+    assert_eq!((&saved["waits"]["c"]["value"], &saved["order"]), (&value, &json!([["wait", "c"]])));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_rows_of_a_batch_come_page_by_page_and_by_state() {
+    let (site, _) = started().await;
+    let page = json!({"work_id": "b", "total": 5, "items": items(5)});
+    for _ in ["first", "repeat"] {
+        assert_eq!(site.call("/work/children", page.clone()).await["added"], 5);
+    }
+    site.settle("complete", &site.claim().await, json!({"result": 1})).await;
+    site.settle("fail", &site.claim().await, json!({"retry": false, "error": "no"})).await;
+    for (query, indexes, next) in [
+        ("limit=2", json!([0, 1]), json!(1)),
+        ("limit=3&after=1", json!([2, 3, 4]), Value::Null),
+        ("state=failed,completed", json!([0, 1]), Value::Null),
+        ("state=expired", json!([]), Value::Null),
+    ] {
+        let found = site.get(&format!("/work/children/b?{query}")).await.json();
+        assert_eq!((column(&found["items"], "index"), &found["next"]), (indexes, &next), "{query}");
+        assert_eq!(found["counts"]["unfinished"], 3);
+    }
+    site.get("/work/children/b?state=pending").await.failed(400, "invalid_argument");
+    site.get("/work/children/j").await.failed(404, "not_found");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bad_page_names_its_field_and_adds_nothing() {
+    let (site, work) = started().await;
+    let with = |item: Value| json!({"work_id": "b", "total": 2, "items": [{}, item]});
+    for (field, body) in [
+        ("total", json!({"work_id": "b"})),
+        ("total", json!({"work_id": "b", "total": 1_000_001})),
+        ("total", json!({"work_id": "b", "total": 1, "items": items(2)})),
+        ("name", json!({"work_id": "b", "total": 1, "name": "c"})),
+        ("digest", json!({"work_id": "b", "total": 1, "digest": "d".repeat(65)})),
+        ("queue", json!({"work_id": "j", "token": work["token"], "total": 1, "queue": "q"})),
+        ("work_id", with(json!({"work_id": "x"}))),
+        ("unique", with(json!({"payload": 1, "unique": "k"}))),
+        ("group", with(json!({"group": "g"}))),
+        ("depends_on", with(json!({"depends_on": ["j"]}))),
+    ] {
+        site.refuses("/work/children", body, field).await;
+    }
+    site.post("/work/children", r#"{"work_id": "j", "total": 1}"#).await.failed(409, "id_conflict");
+    assert_eq!(site.get("/work/status").await.json()["total"], 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_batch_needs_the_scope_add_and_a_parent_the_scope_claim() {
+    let site = closed().await;
+    as_operator(&site, "POST /work/add", json!({"work_id": "j"})).await;
+    let token = as_operator(&site, "POST /work/claim", json!({"node_id": "w"})).await.json()["work"]["token"].clone();
+    for (scope, of_batch, of_parent) in [("add", 200, 403), ("claim", 403, 200)] {
+        let caller = create(&site, json!({"name": scope, "scopes": [scope]})).await;
+        let status = async |call: &str, body| send(&site, call, &caller, body).await.status;
+        let parent = json!({"work_id": "j", "token": token, "total": 1});
+        assert_eq!(
+            status("POST /work/children", json!({"work_id": "b", "total": 1})).await,
+            of_batch
+        );
+        assert_eq!(status("POST /work/children", parent).await, of_parent);
+        assert_eq!(
+            status(&format!("GET /work/children/j?token={token}"), Value::Null).await,
+            of_parent
+        );
+        assert_eq!(status("GET /work/children/b", Value::Null).await, 403);
+    }
+}
