@@ -6,7 +6,7 @@ import { JobEnded, QuorateError } from "./errors.js";
 import { redirectProperties } from "./foreign-members.js";
 import { hasSucceeded, type Job, type Json } from "./jobs.js";
 import { warnOnce, type WarningHandler } from "./logs.js";
-import { intactResult, resultRemoved } from "./results.js";
+import { intactResult, lacksResult, resultRemoved } from "./results.js";
 
 const RESULT_IN_JOB = "`result()` inside a job occupies a worker slot while it waits, and deadlocks if all slots do; use `job.call` or `job.gather` in a workflow";
 
@@ -34,8 +34,7 @@ export class Added<Result = Json | undefined> {
     if (platform.currentJob() !== undefined) warnOnce(RESULT_IN_JOB, this.#client.warn);
     const job = await this.wait(options);
     if (!hasSucceeded(job)) throw new JobEnded(job);
-    // Unlike an archived job, a tombstone doesn't say whether there was a result.
-    if (job.raw["tombstone"] === true) throw new QuorateError(`${resultRemoved(job.id)}, or call \`wait()\` if you don't need the result`);
+    if (lacksResult(job)) throw new QuorateError(`${resultRemoved(job.id)}, or call \`wait()\` if you don't need the result`);
     return this.resultOf(job) as Result;
   }
 

@@ -29,7 +29,7 @@ import { afterDependencies } from "./pending-adds.js";
 import type { HeartbeaterHandle } from "./platform/platform.js";
 import { Presence } from "./presence.js";
 import { asSettings, queueOf, queuePath, type Queue, type QueueSettings } from "./queues.js";
-import { resultRemoved } from "./results.js";
+import { lacksResult, resultRemoved } from "./results.js";
 import { savedOf, type Saved, type Stored } from "./saved.js";
 import { asSchedule, pathOf, scheduleOf, type RawSchedule, type Schedule, type ScheduleOptions } from "./schedules.js";
 import { masked } from "./secrets.js";
@@ -266,7 +266,7 @@ export class Client {
         this.#call("GET", `${jobPath("get", id)}?wait_ms=${waitsMs}`, undefined, { waitsMs, signal }),
       )) as RawJob;
       const job = jobOf(raw);
-      if (raw["tombstone"] === true && raw.state === "completed") this.warn(resultRemoved(id));
+      if (lacksResult(job)) this.warn(resultRemoved(id));
       if (hasEnded(raw.state)) return job;
       if (job.deadLetterOf !== undefined && !hasWarned) {
         hasWarned = true;

@@ -5,7 +5,7 @@ import type { Client } from "./client.js";
 import { ApiError, QuorateError, Refuse } from "./errors.js";
 import type { Job, Json, RawJob } from "./jobs.js";
 import { fieldsOf } from "./logs.js";
-import { intactResult, resultRemoved } from "./results.js";
+import { intactResult, lacksResult, resultRemoved } from "./results.js";
 
 /** How many dependencies of a job are read at a time. */
 const READS_MAX = 16;
@@ -58,8 +58,9 @@ export async function readWhole({ dependencies, job: { raw } }: Claimed, client:
     const found = mayDiffer ? await client.get(id).catch(unlessForbidden) : undefined;
     if (omitted && found?.result === undefined) {
       // An archived job without a result has returned nothing.
-      if (found !== undefined && found.raw["tombstone"] !== true) return { id, state, omitted };
-      const error = found ? resultRemoved(id) : `the result of job ${id} is omitted: a claim has at most 1 MiB of results, and this access token can't read the job`;
+      if (found !== undefined && !lacksResult(found)) return { id, state, omitted };
+      const reason = "a claim has at most 1 MiB of results, and the job is gone or the access token can't read it";
+      const error = found ? resultRemoved(id) : `the result of job ${id} is omitted: ${reason}`;
       return Object.defineProperty({ id, state, omitted }, "result", { get: () => { throw new Refuse(error); } });
     }
     const job: Pick<Job, "id"> & Partial<Job> = { ...found, id, ...(result !== undefined && { result, raw: claimed.get(id) as RawJob }) };

@@ -15,7 +15,12 @@ export function withNote(progress: unknown, attempt: number, change: string): Re
   return { ...(isObject ? progress : { progress }), [NOTE]: { attempt, change } };
 }
 
-/** The message for a job of which only the tombstone is left. */
+/** Whether a job has completed, but its result may be gone. Unlike an archived job, a tombstone doesn't say whether there was one. */
+export function lacksResult({ state, result, raw }: Job): boolean {
+  return state === "completed" && raw["tombstone"] === true && result === undefined;
+}
+
+/** The message for such a job. */
 export function resultRemoved(id: string): string {
   return `job ${id} completed, but its result is no longer stored; see \`queue retention\``;
 }

@@ -325,6 +325,18 @@ describe("on a server", { concurrency: 4 }, () => {
     assert.deepEqual([omitted.omitted, omitted.state, whole.result], [true, "completed", "x"]);
   });
 
+  test("reading the omitted result of a dependency fails the task", async (context) => {
+    const dependencies = [{ work_id: "gone", state: "completed", omitted: true }];
+    const intercept = async (verb, send) => {
+      const response = await send();
+      return verb === "claim_batch" ? { items: response.items.map((job) => ({ ...job, dependencies })) } : response;
+    };
+    const { app, run } = setUp(context, { intercept });
+    const added = await app.task("callback", (_, job) => job.dependencies[0].result).add();
+    run({ dependencies: true });
+    await assert.rejects(added.result(SOON), /result of job gone is omitted: a claim has at most 1 MiB/);
+  });
+
   test("an interrupted batch continues where it stopped, and is read in pages", async (context) => {
     const offsets = [];
     const intercept = async (_, send, body) => (body && offsets.push(body.offset) === 2 ? raise((await send(), new OutcomeUnknown("lost"))) : send());

@@ -21,10 +21,12 @@ test("a wait warns of a removed result", async (t) => {
 });
 
 test("reading a removed result throws, but an archived job may have returned nothing", async (t) => {
-  const stored = (url) => (url.includes("/old") ? { tombstone: true } : { archived: true });
+  const jobs = { old: { tombstone: true }, evicted: { tombstone: true, result: 7 }, archived: { archived: true } };
+  const stored = (url) => jobs[/get\/(\w+)/.exec(url)[1]];
   t.mock.method(globalThis, "fetch", async (url) => Response.json({ work_id: "a", state: "completed", ...stored(url) }));
   const client = new Client({ addresses, onWarning: () => undefined });
   await assert.rejects(new Added(client, "old", false).result(), /no longer stored; see `queue retention`, or call `wait\(\)`/);
+  assert.equal(await new Added(client, "evicted", false).result(), 7);
   assert.equal(await new Added(client, "archived", false).result(), undefined);
 });
 
