@@ -13,13 +13,13 @@ use crate::cli::{
     },
     input::setting_args::ClientArgs,
     jobs::{
-        add, cancel, change, count, discard, errors, get, history, list, logs, outbox, retry,
-        schedule, send, signal, why,
+        add, cancel, change, children, count, discard, errors, get, history, list, logs, outbox,
+        retry, schedule, send, signal, why,
     },
     queues::{dead_letters, operate, queues, retention, set_queue, shares, usage},
     work::{
         claim, complete, fail, gossip, heartbeat, release,
-        resume::{checkpoint, restart, step, wait},
+        resume::{checkpoint, gather, restart, step, wait},
         run, worker, workers,
     },
 };
@@ -73,7 +73,7 @@ pub(super) enum Command {
     Dev(dev::DevArgs),
     /// Run a command as a job and exit with its status.
     Run(run::RunArgs),
-    /// Add a job, or a file of jobs.
+    /// Add a job, a file of jobs, or a batch.
     Add(add::AddArgs),
     /// Run a command or call a URL for each job, until stopped.
     Worker(Box<worker::WorkerArgs>),
@@ -97,6 +97,8 @@ pub(super) enum Command {
     WaitFor(wait::WaitForArgs),
     /// Release a workflow until a message comes, and print the message.
     Receive(wait::ReceiveArgs),
+    /// Run child jobs, release the job until they finish, and print their outcomes.
+    Gather(gather::GatherArgs),
     /// Restart a workflow with a new state, and forget its steps and waits.
     ContinueAsNew(restart::RestartArgs),
     /// Send a message to a workflow's mailbox.
@@ -113,6 +115,8 @@ pub(super) enum Command {
     Get(get::GetArgs),
     /// Explain why a job, or a queue's next job, isn't running.
     Why(why::WhyArgs),
+    /// List the children of a job or a batch, with their outcomes.
+    Children(children::ChildrenArgs),
     /// List jobs, oldest first.
     List(list::ListArgs),
     /// Count jobs.

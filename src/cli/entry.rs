@@ -153,6 +153,9 @@ fn run(
             Command::Receive(args) => {
                 args.run(&session, environment, &cli.global.settings.flags).await
             }
+            Command::Gather(args) => {
+                args.run(&session, environment, &cli.global.settings.flags).await
+            }
             Command::ContinueAsNew(args) => args.run(&session, environment).await,
             Command::Send(args) => interruptible(args.run(&session)).await,
             Command::Signal(args) => interruptible(args.run(&session)).await,
@@ -165,6 +168,7 @@ fn run(
             Command::Logs(args) => interruptible(args.run(&session)).await,
             Command::Schedule(args) => interruptible(args.run(&session)).await,
             Command::Why(args) => interruptible(args.run(&session)).await,
+            Command::Children(args) => interruptible(args.run(&session)).await,
             Command::History(args) => interruptible(args.run(&session)).await,
             Command::Status(args) => interruptible(args.run(&session)).await,
             Command::Dashboard(args) => interruptible(args.run(&session)).await,

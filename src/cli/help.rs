@@ -9,7 +9,7 @@ use super::args::Command;
 
 /// The commands that act on the job whose script runs them.
 pub(super) const SCRIPT_COMMANDS: &[&str] =
-    &["step", "checkpoint", "sleep", "wait-for", "receive", "continue-as-new"];
+    &["step", "checkpoint", "sleep", "wait-for", "receive", "gather", "continue-as-new"];
 
 /// The groups. Every command is in one of them.
 const GROUPS: &[(&str, &[&str])] = &[
@@ -17,8 +17,8 @@ const GROUPS: &[(&str, &[&str])] = &[
     (
         "Jobs",
         &[
-            "add", "schedule", "get", "logs", "why", "list", "count", "errors", "history",
-            "cancel", "retry", "discard", "change", "move", "signal", "send", "outbox",
+            "add", "schedule", "get", "logs", "why", "children", "list", "count", "errors",
+            "history", "cancel", "retry", "discard", "change", "move", "signal", "send", "outbox",
         ],
     ),
     ("In a job's script", SCRIPT_COMMANDS),

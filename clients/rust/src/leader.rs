@@ -25,7 +25,7 @@ const SEARCH_PAUSE_MAX: Duration = Duration::from_mins(10);
 /// Whether this path adds, claims or finishes jobs, alone or in a batch.
 pub(super) fn is_job_write(path: &str) -> bool {
     let path = path.trim_end_matches("_batch");
-    matches!(path, "/work/add" | "/work/claim" | "/work/complete" | "/work/fail")
+    matches!(path, "/work/add" | "/work/children" | "/work/claim" | "/work/complete" | "/work/fail")
 }
 
 /// A server's role, with the leader's name. That includes the cluster's id, because clusters often use the same names.

@@ -13,6 +13,7 @@ pub mod address;
 mod announcements;
 mod batches;
 mod calls;
+mod children;
 mod coalescing;
 mod connector;
 #[cfg(test)]

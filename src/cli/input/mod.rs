@@ -1,7 +1,9 @@
-//! Reads what the user gives: the values of flags, settings, text files and keys.
+//! Reads what the user gives: the values of flags, settings, text files, files of jobs and keys.
 
+pub(crate) mod child_items;
 pub(crate) mod decoded;
 pub(crate) mod filter;
+pub(crate) mod job_file;
 pub(crate) mod key_files;
 pub(crate) mod needs;
 pub(crate) mod past_time;

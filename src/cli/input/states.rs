@@ -2,7 +2,7 @@
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 
-use crate::{client::is_terminal, queue::JobState};
+use crate::{client::is_terminal, queue::JobState, wire::ChildState};
 
 const STATES: [JobState; 9] = [
     JobState::Scheduled,
@@ -34,6 +34,13 @@ pub(crate) fn retriable() -> impl TypedValueParser<Value = JobState> {
 /// Accepts the states of unfinished jobs.
 pub(crate) fn unfinished() -> impl TypedValueParser<Value = JobState> {
     one_of(|state| !is_terminal(state))
+}
+
+/// Accepts the states of a set's children.
+pub(crate) fn of_child() -> impl TypedValueParser<Value = ChildState> {
+    let state = |name: String| ChildState::ALL.into_iter().find(|state| state.as_str() == name);
+    PossibleValuesParser::new(ChildState::ALL.map(ChildState::as_str))
+        .map(move |name| state(name).expect("it is one of the names"))
 }
 
 fn one_of(fits: fn(JobState) -> bool) -> impl TypedValueParser<Value = JobState> {

@@ -1,4 +1,4 @@
-//! `queue add`: adds a job, or (see `import`) a file of them.
+//! `queue add`: adds a job, or (see `import` and `batch`) a file of them.
 
 use std::{
     collections::BTreeMap,
@@ -10,11 +10,11 @@ use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use serde_json::value::RawValue;
 
-use super::{get, import};
+use super::{batch::JobBatch, get, import};
 use crate::{
     cli::{
         base::{Exit, Failure},
-        input::{self, needs},
+        input::{self, child_items::ChildItems, job_file::JobDefaults, needs},
         output::report::{Cell, CommandOutput, Table, print_stderr},
         session::Session,
     },
@@ -111,7 +111,7 @@ pub(crate) struct AddArgs {
     /// If this creates a queue, give its jobs only to workers that name it.
     #[arg(long)]
     private: bool,
-    /// Wait until the job has ended, and show it; `--wait=DURATION` limits the wait. Exit code 7 if the job
+    /// Wait until the job or batch has ended, and show it; `--wait=DURATION` limits the wait. Exit code 7 if the job
     /// didn't complete, 5 on timeout.
     #[arg(long, value_name = "DURATION", value_parser = config::duration,
           num_args = 0..=1, require_equals = true, default_missing_value = get::FOREVER)]
@@ -121,13 +121,18 @@ pub(crate) struct AddArgs {
     #[arg(long, value_name = "FILE", conflicts_with_all =
           ["payload", "work_type", "id", "priority", "delay", "lease", "max_attempts",
            "expires_in", "after", "group", "tag", "need", "after_min", "run_max", "share",
-           "unique", "on_duplicate", "wait", "retry_for"])]
+           "unique", "on_duplicate", "retry_for"])]
     file: Option<PathBuf>,
+    /// With `--file`: add the jobs as a batch with this id, which `--wait`, `--after`, `queue children`, `retry` and
+    /// `cancel` treat as one job. Checks the whole file first. Repeat the command to continue an interrupted add.
+    #[arg(long, value_name = "ID", requires = "file", value_parser = JobId::parse,
+          conflicts_with_all = ["import_id", "in_flight"])]
+    batch: Option<JobId>,
     /// With `--file`: give jobs without a `work_id` the id `IMPORT-LINE`. To continue an interrupted import
     /// without duplicates, repeat its import id [default: a new id].
     #[arg(long, value_name = "ID", requires = "file", value_parser = import::import_id)]
     import_id: Option<String>,
-    /// With `--file`: send up to this many batches at once, 1 to 16. With 1, jobs of equal priority keep the
+    /// With `--file`: send up to this many requests at once, 1 to 16. With 1, jobs of equal priority keep the
     /// order of the lines.
     #[arg(long, value_name = "N", requires = "file", default_value_t = 4,
           value_parser = clap::value_parser!(u8).range(1..=16))]
@@ -144,12 +149,23 @@ fn unique_key(text: &str) -> Result<String, String> {
 impl AddArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         if let Some(file) = self.file {
-            let defaults = import::JobDefaults {
-                queue: self.queue.or(self.named_queue),
-                is_private: self.private,
-            };
+            let defaults =
+                JobDefaults { queue: self.queue.or(self.named_queue), is_private: self.private };
+            if let Some(id) = self.batch {
+                let items = ChildItems::read(&file, defaults).await?.into();
+                return JobBatch { session, id, items }.run(self.wait).await;
+            }
+            if self.wait.is_some() {
+                return Err(Failure::usage("to wait for the jobs of --file, add --batch ID"));
+            }
             let import = import::Import::new(self.import_id, defaults, usize::from(self.in_flight));
             return import.run(session, &file).await;
+        }
+        // The parser waives `requires` if another flag conflicts with `--file`.
+        if self.batch.is_some() {
+            return Err(Failure::usage(
+                "--batch requires --file, whose rows have the jobs' options",
+            ));
         }
         if let Some(note) = self.missing_flag_note() {
             print_stderr(&note);
@@ -342,6 +358,8 @@ mod tests {
             &["--file", "x", "--unique", "k"],
             &["--file", "x", "--on-duplicate", "skip"],
             &["--import-id", "x"],
+            &["--batch", "b"],
+            &["--file", "x", "--batch", "b", "--import-id", "x"],
             &["--in-flight", "0", "--file", "x"],
         ] {
             assert_eq!(parse(words).unwrap_err().exit_code(), 2, "{words:?}");

@@ -21,7 +21,7 @@ Examples:
   queue cancel --queue mail --added-before 2d --dry-run
 
 Without --all or --limit, it stops after 100 jobs. To cancel all jobs of a queue, `queue purge` is
-faster.";
+faster. Cancelling a parent or a batch also cancels its unfinished children, and theirs.";
 
 /// Cancel jobs; workers that run them are notified at their next heartbeat.
 #[derive(Debug, Args)]

@@ -10,9 +10,11 @@ use crate::{
     cli::{
         base::{Exit, Failure},
         output::{
+            child_rows,
             job_table::current_error,
             report::{
-                Cell, CommandOutput, Table, for_people, gist, serde_name, shortened, state_name,
+                Cell, CommandOutput, Table, for_people, gist, print_stderr, serde_name, shortened,
+                state_name,
             },
             times::{dated, now_ms},
         },
@@ -30,6 +32,10 @@ const ERROR_MAX: usize = 4000;
 const LINE_MAX: usize = 200;
 /// The most steps shown, and the most waits.
 const NAMES_MAX: usize = 20;
+
+/// What is shown instead of the result of a job that has left only its tombstone.
+const REMOVED: &str =
+    "removed with the job, after its retention or in a shortage; see `queue retention`";
 
 /// A year, which stands for no time limit.
 pub(super) const FOREVER: &str = "8760h";
@@ -64,10 +70,17 @@ pub(super) async fn show(
         Some(_) => Exit::of_job(&response.value.job),
         None => Exit::OK,
     };
+    if has_removed_result(&response.value.job) && session.style.is_json() {
+        print_stderr(&format!("warning: the result of job {work_id} was {REMOVED}\n"));
+    }
     session.end(&report(&response), exit)
 }
 
-fn report(response: &Answer<GetResponse>) -> CommandOutput {
+fn has_removed_result(job: &Job) -> bool {
+    job.tombstone && job.state == JobState::Completed
+}
+
+pub(super) fn report(response: &Answer<GetResponse>) -> CommandOutput {
     let job = &response.value.job;
     CommandOutput {
         json: response.body.clone(),
@@ -108,6 +121,7 @@ fn pairs(job: &Job, saved: Option<&SavedSummary>) -> Vec<(&'static str, Cell)> {
         ("payload", job.payload.as_deref().map(text)),
         ("progress", job.progress.as_deref().map(text)),
         ("result", job.result.as_deref().map(text)),
+        ("result", has_removed_result(job).then(|| format!("({REMOVED})"))),
         (
             if current_error(job).is_some() { "error" } else { "earlier error" },
             job.error.as_deref().map(|error| cut(error.trim(), ERROR_MAX)),
@@ -176,7 +190,10 @@ fn failed_step_in_a_line(
 /// `embargo: sleeping until 2026-12-21 03:00:05 (in 1 min 3 s)`.
 fn wait_in_a_line(wait: &WaitSummary, now_ms: u64) -> String {
     let topics = some(wait.topics.iter().map(ToString::to_string)).map(|it| format!(" ({it})"));
+    let children = wait.children.as_ref().map(|it| format!(" ({})", child_rows::in_a_line(it)));
     let status = match (wait.status, wait.sleep) {
+        (WaitStatus::Waiting, _) if children.is_some() => "waiting for its children",
+        (WaitStatus::Signalled, _) if children.is_some() => "finished",
         (WaitStatus::Waiting, _) if topics.is_some() => "waiting for a message",
         (WaitStatus::Signalled, _) if topics.is_some() => "received a message",
         (WaitStatus::Signalled, _) if wait.unread => "signalled, unread",
@@ -187,7 +204,8 @@ fn wait_in_a_line(wait: &WaitSummary, now_ms: u64) -> String {
         (WaitStatus::TimedOut, false) => "timed out",
     };
     let until = wait.until_ms.map(|at| format!(" until {}", dated(at, now_ms)));
-    format!("{}: {status}{}{}", wait.name, topics.unwrap_or_default(), until.unwrap_or_default())
+    let detail = topics.or(children).unwrap_or_default();
+    format!("{}: {status}{detail}{}", wait.name, until.unwrap_or_default())
 }
 
 fn some(parts: impl Iterator<Item = String>) -> Option<String> {

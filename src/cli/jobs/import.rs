@@ -7,21 +7,11 @@
 //! Ids are printed in the order of the lines, after the server acknowledged the jobs. A batch in which a job
 //! depends on another (`depends_on`), has a group or replaces another is sent only after all earlier batches are acknowledged.
 
-mod amounts;
 mod batches;
-mod cells;
-mod error;
-mod fence;
-mod format;
-mod json;
-mod layout;
-mod parsed_job;
-mod rows;
-mod sheet;
 
 use std::{
-    collections::{BTreeSet, VecDeque},
-    io::{self, IsTerminal as _},
+    collections::VecDeque,
+    io,
     path::Path,
     sync::{
         Arc,
@@ -31,7 +21,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::ProgressBar;
 use serde_json::json;
 use tokio::{
     sync::mpsc,
@@ -39,24 +29,20 @@ use tokio::{
 };
 use ulid::Ulid;
 
-use self::{
-    batches::{Batch, BatchReader},
-    cells::Column,
-    error::ImportError,
-    format::JobReader,
-};
+use self::batches::{Batch, BatchReader};
 use crate::{
     cli::{
         base::{Exit, Failure},
-        input::decoded::DecodingReader,
-        output::report::{
-            CommandOutput, Table, cannot_print, for_people, jobs, print, print_stderr,
+        input::job_file::{
+            HintPrinter, ImportError, JobDefaults, jobs_of, note_no_jobs, note_total, of_line,
+            open, progress_bar,
         },
+        output::report::{CommandOutput, Table, cannot_print, for_people, jobs, print},
         session::Session,
     },
     client::{Answer, ClientError},
     config::Format,
-    queue::{JobId, QueueName},
+    queue::JobId,
     wire::{AddBatchRequest, AddBatchResponse, AddedItem, Code, Item},
 };
 
@@ -72,17 +58,6 @@ pub(super) fn import_id(text: &str) -> Result<String, String> {
     }
 }
 
-/// How many lines of a file get a hint, and how many columns a note.
-const HINTS_MAX: usize = 10;
-
-/// The values for jobs that don't have their own.
-#[derive(Clone, Default)]
-pub(super) struct JobDefaults {
-    pub(super) queue: Option<QueueName>,
-    /// Whether a queue that a job creates is private.
-    pub(super) is_private: bool,
-}
-
 /// One import.
 pub(super) struct Import {
     id: String,
@@ -95,10 +70,7 @@ pub(super) struct Import {
     duplicates: u64,
     /// How many of the duplicates were merged into another job because of `unique`.
     merged: u64,
-    /// How many lines seem to have a mistake.
-    hints: usize,
-    /// The hints that were printed, without their digits, which can differ between lines.
-    hinted: BTreeSet<String>,
+    hints: HintPrinter,
     /// How many bytes of the file have been read.
     read: Arc<AtomicU64>,
 }
@@ -137,8 +109,7 @@ impl Import {
             acknowledged: 0,
             duplicates: 0,
             merged: 0,
-            hints: 0,
-            hinted: BTreeSet::new(),
+            hints: HintPrinter::default(),
             read: Arc::default(),
         }
     }
@@ -187,7 +158,7 @@ impl Import {
                     next = Some(batch).filter(|batch| !batch.jobs.is_empty());
                     if let Some(error) = error {
                         self.send_the_last(session, next.take(), &mut under_way, progress).await?;
-                        failure = Some(Failure::new(Exit::FAILED, "bad_line", error.to_string()));
+                        failure = Some(error.into());
                     }
                 }
                 else => return failure.map_or(Ok(()), Err),
@@ -213,32 +184,9 @@ impl Import {
         Ok(())
     }
 
-    /// Prints a hint for the first line with each mistake; the rest of a file usually repeats it.
     fn print_hints(&mut self, batch: &Batch, progress: &ProgressBar) {
         for (job, line) in batch.jobs.iter().zip(&batch.lines) {
-            for hint in job
-                .hints_at(crate::cli::output::times::now_ms)
-                .iter()
-                .flat_map(|hints| split_hints(hints))
-            {
-                if self.hints <= HINTS_MAX && self.hinted.insert(hint.replace(char::is_numeric, ""))
-                {
-                    self.print_hint(line, &hint, progress);
-                }
-            }
-        }
-    }
-
-    fn print_hint(&mut self, line: impl std::fmt::Display, hint: &str, progress: &ProgressBar) {
-        self.hints += 1;
-        match self.hints {
-            ..=HINTS_MAX => {
-                progress.suspend(|| print_stderr(&format!("hint: line {line}: {hint}\n")));
-            }
-            hints if hints == HINTS_MAX + 1 => {
-                progress.suspend(|| print_stderr("hint: more lines have such mistakes\n"));
-            }
-            _ => {}
+            self.hints.check(job, *line, progress);
         }
     }
 
@@ -266,7 +214,7 @@ impl Import {
         for ((item, line), sent) in added.iter().zip(&answered.lines).zip(&answered.ids) {
             if let Some(hint) = item.hint.as_ref().filter(|_| Some(&item.work_id) != sent.as_ref())
             {
-                self.print_hint(line, hint, progress);
+                self.hints.print(*line, hint, progress);
             }
         }
         self.acknowledged += added.len() as u64;
@@ -328,30 +276,6 @@ impl Import {
     }
 }
 
-/// Splits the hints of a job. Each hint starts a sentence with the name of its field.
-fn split_hints(hints: &str) -> Vec<String> {
-    hints.replace(". `", ".\n`").replace("? `", "?\n`").lines().map(str::to_owned).collect()
-}
-
-/// Adds the line number to an error about an item of the batch.
-fn of_line(error: ClientError, lines: &[u64]) -> Failure {
-    let index = match &error {
-        ClientError::Api(error) => error.details.get("index").and_then(serde_json::Value::as_u64),
-        _ => None,
-    };
-    let line = index.and_then(|index| lines.get(usize::try_from(index).ok()?)).copied();
-    let failure = Failure::from(error);
-    match (line, lines) {
-        (Some(line), _) => {
-            failure.map_message(|message| format!("line {line}: {message}")).with("line", line)
-        }
-        (None, [first, .., last]) => {
-            failure.map_message(|message| format!("lines {first} to {last}: {message}"))
-        }
-        (None, _) => failure,
-    }
-}
-
 fn send(session: &Session, batch: Batch, successes: Arc<AtomicU64>) -> SentBatch {
     let client = session.client.clone();
     let ids = batch.jobs.iter().map(|job| job.work_id.clone()).collect();
@@ -371,26 +295,6 @@ fn send(session: &Session, batch: Batch, successes: Arc<AtomicU64>) -> SentBatch
         }
     });
     SentBatch { lines: batch.lines, ids, answer }
-}
-
-type Source = Box<dyn io::Read + Send>;
-
-/// Opens the file and returns its length; for `-` returns stdin, whose length is unknown.
-fn open(file: &Path) -> Result<(Source, Option<u64>), Failure> {
-    if file == Path::new("-") {
-        if io::stdin().is_terminal() {
-            print_stderr("reading jobs from the terminal; end with Ctrl-D on an empty line\n");
-        }
-        return Ok((Box::new(io::stdin()), None));
-    }
-    let cannot = |error| Failure::usage(format!("cannot read {}: {error}", file.display()));
-    let opened = std::fs::File::open(file).map_err(cannot)?;
-    let metadata = opened.metadata().map_err(cannot)?;
-    if metadata.is_dir() {
-        return Err(Failure::usage(format!("cannot read {}: it is a folder", file.display())));
-    }
-    let length = Some(metadata.len()).filter(|_| metadata.is_file());
-    Ok((Box::new(opened), length))
 }
 
 /// Counts the bytes that are read from a source.
@@ -419,32 +323,22 @@ fn read_ahead(
     let (sender, receiver) = mpsc::channel(BATCHES_READ_AHEAD);
     let (file, import_id) = (file.to_owned(), import_id.to_owned());
     std::thread::spawn(move || {
-        let jobs = match jobs_of(source, &file) {
+        let jobs = match jobs_of(source, &file, &progress) {
             Ok(jobs) => jobs,
             Err(error) => {
                 // The receiver may be dropped already.
                 return drop(sender.blocking_send((Batch::default(), Some(error))));
             }
         };
-        let note = |text: &str| progress.suspend(|| print_stderr(&format!("note: {text}\n")));
-        let columns = jobs.layout().into_iter().flat_map(|layout| &layout.columns);
-        let notes: Vec<&str> = columns.filter_map(Column::note).collect();
-        notes.iter().copied().take(HINTS_MAX).for_each(note);
-        if notes.len() > HINTS_MAX {
-            note("more columns have such cells");
-        }
-        let header = jobs.layout().map(|layout| layout.header);
+        let header = jobs.header();
         let mut reader = BatchReader::new(jobs, &import_id);
         let mut batches = reader.by_ref().peekable();
         if batches.peek().is_none() {
-            note(&no_jobs(&file, header));
+            note_no_jobs(&file, header, &progress);
         }
         let mut is_first = true;
         while let Some((mut batch, mut error)) = batches.next() {
-            for job in &mut batch.jobs {
-                job.queue = job.queue.take().or_else(|| defaults.queue.clone());
-                job.private = job.private.or(defaults.is_private.then_some(true));
-            }
+            batch.jobs.iter_mut().for_each(|job| defaults.apply(job));
             let has_failed = error.is_some();
             // A file of one batch is added atomically. A pipe isn't read ahead to find out, because its writer may pause.
             let may_be_all =
@@ -459,50 +353,9 @@ fn read_ahead(
                 return;
             }
         }
-        if let Some(line) = reader.line_of_total() {
-            note(&format!(
-                "line {line}: the last row looks like a total, but becomes a job, too. If it is a total, cancel that job"
-            ));
-        }
+        note_total(&reader.jobs, &progress);
     });
     receiver
-}
-
-/// Says that a file has no jobs. `header` is the line of its header, if it is a table.
-fn no_jobs(file: &Path, header: Option<u64>) -> String {
-    let name = if file == Path::new("-") { "stdin".into() } else { file.to_string_lossy() };
-    let reason = header.map(|line| format!(": no rows follow the header in line {line}"));
-    format!("{name} has no jobs{}", reason.unwrap_or_default())
-}
-
-/// Returns the jobs of a file. A table is read twice if possible: first to find the type of each column.
-fn jobs_of(source: impl io::Read + Send + 'static, file: &Path) -> Result<JobReader, ImportError> {
-    let decoded =
-        |source| DecodingReader::new(source).map_err(|error| ImportError::of_io(1, error));
-    let mut jobs = JobReader::of(Box::new(decoded(Box::new(source) as Source)?), file)?;
-    if let JobReader::Sheet(sheet) = &mut jobs
-        && file != Path::new("-")
-        && file.is_file()
-        && let Ok(again) = std::fs::File::open(file)
-    {
-        sheet.scan_all(decoded(Box::new(again))?)?;
-    }
-    Ok(jobs)
-}
-
-/// Shows the progress on stderr, if that is a terminal.
-fn progress_bar(length: Option<u64>) -> ProgressBar {
-    let (bar, template) = match length {
-        Some(length) => (
-            ProgressBar::new(length),
-            "{bar:32} {percent}%  {msg} jobs  {bytes_per_sec}  {eta} left",
-        ),
-        None => (ProgressBar::new_spinner(), "{spinner} {msg} jobs  {bytes_per_sec}"),
-    };
-    match ProgressStyle::with_template(template) {
-        Ok(style) => bar.with_style(style),
-        Err(_) => bar,
-    }
 }
 
 #[cfg(test)]

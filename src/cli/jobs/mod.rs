@@ -1,9 +1,11 @@
 //! The commands that add, find and change jobs.
 
 pub(crate) mod add;
+mod batch;
 mod bulk;
 pub(crate) mod cancel;
 pub(crate) mod change;
+pub(crate) mod children;
 pub(crate) mod count;
 pub(crate) mod discard;
 pub(crate) mod errors;

@@ -33,7 +33,9 @@ Examples:
   queue retry --error 'connection refused' --ended-since 03:00 --all
   queue retry --queue mail --state expired --limit 10
 
-Without --all or --limit, it stops after 100 jobs. `queue errors` shows the errors of failed jobs.";
+Without --all or --limit, it stops after 100 jobs. `queue errors` shows the errors of failed jobs.
+Retrying a batch also retries its unsuccessful children. So does retrying a parent, unless it has
+acted on their failure.";
 
 /// Run failed or other finished jobs again, with all their attempts.
 ///

@@ -1,5 +1,6 @@
 //! Prints results for people and for scripts: reports, tables, pages, screens and times.
 
+pub(crate) mod child_rows;
 pub(crate) mod job_table;
 pub(crate) mod pages;
 pub(crate) mod reader;

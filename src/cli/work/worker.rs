@@ -60,7 +60,8 @@ cancelled or its lease lost, the command and its child processes are stopped. If
 can't run a job, another worker gets it, and the attempt isn't counted.
 The servers keep the command's stdout and stderr: see `queue logs`.
 A long computation can resume from a `queue checkpoint`. For a script with steps, use --workflow,
-which also sets QUEUE_RESTARTS: see `queue step`, `sleep`, `wait-for`, `receive`, `continue-as-new`.
+which also sets QUEUE_RESTARTS: see `queue step`, `sleep`, `wait-for`, `receive`, `gather` and
+`continue-as-new`.
 
 With --post, the URL gets each job as JSON. A status of 2xx completes the job, with a JSON body as
 its result. 429 or 503 with Retry-After delays the job for that long and pauses its share. 410 and

@@ -18,7 +18,7 @@ pub type CallName = (OutcomeKind, StepName);
 pub struct WorkflowCalls {
     /// The calls that haven't returned.
     pub(super) pending: Vec<PendingCall>,
-    /// The steps with a final error, oldest first.
+    /// The steps with a final error and the sets that failed or timed out, oldest first.
     pub(super) failed: Vec<FailedCall>,
     /// The steps that read from a pipeline, and so perhaps from another call.
     pub(super) piped: Vec<CallName>,
@@ -44,7 +44,7 @@ pub(super) struct PendingCall {
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct FailedCall {
-    pub(super) name: StepName,
+    pub(super) name: CallName,
     pub(super) code: u8,
     pub(super) reliance: Reliance,
     /// Whether the script has made no call since it got this error.
@@ -64,9 +64,9 @@ pub(super) enum Reliance {
 /// How a call has ended.
 #[derive(Debug, Clone, Copy)]
 pub enum CallOutcome {
-    /// A step has succeeded.
+    /// A step or a set of children has succeeded.
     Value,
-    /// A step has failed for good, with this exit code.
+    /// A step or a set of children has failed for good, with this exit code.
     Error(u8),
     /// A wait is over.
     WaitEnd,
@@ -125,12 +125,7 @@ impl WorkflowCalls {
     pub fn end(&mut self, name: &CallName, outcome: CallOutcome, is_late: bool) -> bool {
         let call = self.pending.extract_if(.., |call| call.name == *name).next();
         if let (Some(PendingCall { reliance, .. }), CallOutcome::Error(code)) = (call, outcome) {
-            self.failed.push(FailedCall {
-                name: name.1.clone(),
-                code,
-                reliance,
-                is_last: !is_late,
-            });
+            self.failed.push(FailedCall { name: name.clone(), code, reliance, is_last: !is_late });
         }
         if is_late {
             self.unawaited = Some(name.1.clone());

@@ -10,8 +10,8 @@ use crate::{
     client::{Answer, Client, ClientError},
     queue::{JobId, StepName, Token},
     wire::{
-        SaveRequest, SaveResponse, SaveTarget, SavedError, SavedQuery, SavedResponse, StartRequest,
-        WaitRequest, WorkflowSaveRequest, WorkflowSavedQuery, WorkflowStartRequest,
+        Code, SaveRequest, SaveResponse, SaveTarget, SavedError, SavedQuery, SavedResponse,
+        StartRequest, WaitRequest, WorkflowSaveRequest, WorkflowSavedQuery, WorkflowStartRequest,
         WorkflowWaitRequest,
     },
 };
@@ -20,6 +20,11 @@ use crate::{
 const RETRY_TIMEOUT: Duration = Duration::from_mins(10);
 /// The pause before a call is repeated.
 pub const PAUSE: Duration = Duration::from_millis(500);
+
+/// Whether a queue or the cluster has refused a call for lack of space.
+pub fn is_full(error: &ClientError) -> bool {
+    error.is_shortage() || matches!(error, ClientError::Api(it) if it.code == Code::QueueFull)
+}
 
 /// The job of a script, for the worker and for the script's calls.
 pub struct ScriptJob<'a> {
@@ -172,15 +177,23 @@ impl ScriptJob<'_> {
         &self,
         call: impl Fn() -> Call,
     ) -> Result<T, ClientError> {
+        Ok(self.answer(call).await?.value)
+    }
+
+    /// Like [`Self::retrying`], but also returns the response's body.
+    pub async fn answer<T, Call: Future<Output = Result<Answer<T>, ClientError>>>(
+        &self,
+        call: impl Fn() -> Call,
+    ) -> Result<Answer<T>, ClientError> {
         let (deadline, mut is_first) = (Instant::now() + RETRY_TIMEOUT, true);
         loop {
             let error = match call().await {
-                Ok(response) => return Ok(response.value),
+                Ok(response) => return Ok(response),
                 Err(error) => error,
             };
             let is_transient =
                 error.may_be_answered_yet() || matches!(error, ClientError::BadAnswer { .. });
-            if !is_transient || error.is_shortage() || Instant::now() >= deadline {
+            if !is_transient || is_full(&error) || Instant::now() >= deadline {
                 return Err(error);
             }
             if std::mem::take(&mut is_first) {

@@ -10,7 +10,7 @@ mod step_output;
 mod workflow;
 
 pub use calls::{Abort, AbortKind, CallName, CallOutcome, WorkflowCalls};
-pub use job::{PAUSE, ScriptJob};
+pub use job::{PAUSE, ScriptJob, is_full};
 pub use local::{Entry, LocalState, LockedFile, POLL_INTERVAL, RunningStep};
 pub use step_output::{StdoutUse, StepCommand, StepOutput};
 pub(super) use workflow::{RUNNING_STEPS_TIMEOUT, WorkflowRun};

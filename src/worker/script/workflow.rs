@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     client::ClientError,
-    queue::{OutcomeKind, StepName},
+    queue::OutcomeKind,
     wire::{Code, SavedResponse},
     worker::{
         attempt_dir::Marker,
@@ -35,6 +35,11 @@ impl WorkflowRun<'_> {
     /// Prepares the run. Returns the number of the job's restarts, or else its release.
     pub(in crate::worker) async fn begin(self) -> Result<u64, Settlement> {
         let why = match (self.0.local.create_calls(), self.0.counters().await) {
+            (Ok(()), Ok(SavedResponse { postpone_ms: Some(ms), .. })) => {
+                let why = "the cluster is short of space, and earlier jobs of this type wait for their children";
+                let (delay, why) = (Duration::from_millis(ms), why.to_owned());
+                return Err(Settlement::Release { delay, why, is_unstarted: true });
+            }
             (Ok(()), Ok(saved)) => return Ok(saved.restarts.unwrap_or(0)),
             (Err(error), _) => format!("--workflow requires a writable TMPDIR: {error}"),
             (_, Err(ClientError::Api(error)))
@@ -144,19 +149,18 @@ impl WorkflowRun<'_> {
                 failure.error = format!(
                     "{}\na retry replays this error; `queue retry {} --from {}` runs that step and all later ones again, so \
                      don't use it after a refund or another compensation",
-                    failure.error, self.0.id, step.name
+                    failure.error, self.0.id, step.name.1
                 );
             }
-            failure.forget = forgotten.into_iter().map(|step| step.name).collect();
+            failure.forget = forgotten.into_iter().map(|step| step.name.1).collect();
         }
         Settlement::FailScript(failure)
     }
 
     /// Whether an earlier run made a call after this step's error that this run didn't reach, or a step in a pipeline
     /// may have succeeded on its empty output.
-    fn was_passed(self, step: &StepName, saved: &SavedResponse, piped: &[CallName]) -> bool {
-        let step = (OutcomeKind::Step, step.clone());
-        let later = saved.order.iter().flatten().skip_while(|it| **it != step).cloned();
+    fn was_passed(self, step: &CallName, saved: &SavedResponse, piped: &[CallName]) -> bool {
+        let later = saved.order.iter().flatten().skip_while(|it| *it != step).cloned();
         let retried = saved.errors.iter().flatten().filter(|(_, error)| !error.is_final);
         later.chain(retried.map(|(name, _)| (OutcomeKind::Step, name.clone()))).any(|name| {
             !self.0.local.was_called(&name)

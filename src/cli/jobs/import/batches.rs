@@ -2,16 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use super::{error::ImportError, format::JobReader, parsed_job::ParsedJob};
 use crate::{
+    cli::input::job_file::{ImportError, JobReader, ParsedJob, REQUEST_BYTES},
     queue::{JobId, OnDuplicate},
     wire::{AddRequest, BATCH_DEPENDENCIES_MAX, BATCH_ITEMS_MAX},
 };
 
 /// The most bytes of job texts in a batch: half the limit of a request, so that the added ids always fit.
 const BATCH_BYTES_MAX: usize = 4 << 20;
-/// A batch of unrelated jobs is sent in pieces of about this size, because other clients' calls wait behind each request, bytes.
-const PIECE_BYTES: usize = 512 << 10;
 
 /// Consecutive jobs, ready to be sent.
 #[derive(Debug, Clone, Default)]
@@ -42,13 +40,13 @@ impl Batch {
     /// Splits the batch into requests. Jobs that may refer to each other or depend on their order stay together.
     pub(super) fn into_pieces(self) -> Vec<Self> {
         let mut ids = BTreeSet::new();
-        if self.bytes <= PIECE_BYTES
+        if self.bytes <= REQUEST_BYTES
             || self.jobs.iter().any(|job| job.is_related() || !ids.insert(&job.work_id))
         {
             return vec![self];
         }
         // The pieces have equal sizes. A small remainder would look like another client's work, and the import would yield to it.
-        let count = self.bytes / PIECE_BYTES;
+        let count = self.bytes / REQUEST_BYTES;
         let (mut pieces, mut offset) =
             (vec![Self { siblings: count - 1, ..Self::default() }; count], 0);
         for ((job, line), bytes) in self.jobs.into_iter().zip(self.lines).zip(self.sizes) {
@@ -81,7 +79,7 @@ impl Batch {
 /// Reads batches until the file ends or a job is invalid. A job without a `work_id` gets an id made of the
 /// import's id and its line, so a repeated import gives it the same id.
 pub(super) struct BatchReader {
-    jobs: JobReader,
+    pub(super) jobs: JobReader,
     import_id: String,
     /// A job that didn't fit into the previous batch.
     left_over: Option<ParsedJob>,
@@ -91,14 +89,6 @@ pub(super) struct BatchReader {
 impl BatchReader {
     pub(super) fn new(jobs: JobReader, import_id: &str) -> Self {
         Self { jobs, import_id: import_id.into(), left_over: None, is_over: false }
-    }
-
-    /// The line of the last row that was read, if that row looks like the total of a table.
-    pub(super) fn line_of_total(&self) -> Option<u64> {
-        match &self.jobs {
-            JobReader::Json(_) => None,
-            JobReader::Sheet(sheet) => sheet.total.line(),
-        }
     }
 
     fn next_job(&mut self) -> Result<Option<ParsedJob>, ImportError> {

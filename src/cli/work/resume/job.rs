@@ -91,18 +91,16 @@ impl<'a> CurrentJob<'a> {
 
     /// Begins a step or a wait, and reserves its name. A workflow must keep the result until [`Self::end`].
     pub(super) fn begin(&self, call: &CallName, is_piped: bool) -> Result<LockedFile, Failure> {
-        let (kind, name) = (serde_name(&call.0), &call.1);
+        let name = &call.1;
         if !self.is_workflow {
             self.warn_of_ordinary_rules(call);
         }
-        let reserved = self.local.reserve(call).ok_or_else(|| {
-            Failure::usage(format!("this attempt already has a {kind} named `{name}`; in a loop, add a counter to the name"))
-        })?;
+        let reserved = self.reserve(call)?;
         if self.is_workflow {
             reserved.mark_used();
             self.calls(|calls| match calls.pending_wait() {
                 Some(other) if call.0 == OutcomeKind::Wait => Err(Failure::usage(format!(
-                    "a workflow can't wait at `{other}` and `{name}` at once; use `queue receive` with several topics"
+                    "a workflow can't wait at `{other}` and `{name}` at once; use `queue receive` with several topics, or one `queue gather` with all children"
                 ))),
                 _ => {
                     calls.begin(call.clone(), is_piped);
@@ -111,6 +109,14 @@ impl<'a> CurrentJob<'a> {
             })??;
         }
         Ok(reserved)
+    }
+
+    /// Reserves the name of a step or a wait.
+    pub(super) fn reserve(&self, call: &CallName) -> Result<LockedFile, Failure> {
+        let (kind, name) = (serde_name(&call.0), &call.1);
+        self.local.reserve(call).ok_or_else(|| {
+            Failure::usage(format!("this attempt already has a {kind} named `{name}`; in a loop, add a counter to the name"))
+        })
     }
 
     fn warn_of_ordinary_rules(&self, call: &CallName) {

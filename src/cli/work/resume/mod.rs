@@ -1,7 +1,9 @@
-//! The commands that let a job's script resume: `step`, `checkpoint`, `sleep`, `wait-for`, `receive` and `continue-as-new`.
+//! The commands that let a job's script resume: `step`, `checkpoint`, `sleep`, `wait-for`, `receive`, `gather` and
+//! `continue-as-new`.
 
 mod backoff;
 pub(crate) mod checkpoint;
+pub(crate) mod gather;
 mod idle;
 mod job;
 mod pipes;

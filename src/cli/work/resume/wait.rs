@@ -87,8 +87,21 @@ pub(crate) struct ReceiveArgs {
     close: bool,
 }
 
-fn wait_duration(text: &str) -> Result<Duration, String> {
+pub(super) fn wait_duration(text: &str) -> Result<Duration, String> {
     input::duration_within(text, 0..=WAIT_TIMEOUT_MS_MAX)
+}
+
+/// Rejects `--timeout` in place of `--max`.
+pub(super) fn check_timeout_flag(
+    max: Option<Duration>,
+    flags: &[(&str, String)],
+) -> Result<(), Failure> {
+    if max.is_none() && flags.iter().any(|(name, _)| *name == "timeout") {
+        return Err(Failure::usage(
+            "`--timeout` only limits each request; limit the wait with `--max`",
+        ));
+    }
+    Ok(())
 }
 
 impl WaitForArgs {
@@ -136,10 +149,11 @@ impl ReceiveArgs {
     }
 }
 
-struct Wait<'a> {
-    job: CurrentJob<'a>,
-    call: WorkflowWaitRequest,
-    timeout: Option<Duration>,
+/// One named wait of a job.
+pub(super) struct Wait<'a> {
+    pub(super) job: CurrentJob<'a>,
+    pub(super) call: WorkflowWaitRequest,
+    pub(super) timeout: Option<Duration>,
 }
 
 /// The status and the value of a wait. It is still `Waiting` if its script has ended.
@@ -153,14 +167,12 @@ impl Wait<'_> {
     ) -> Result<Exit, Failure> {
         let (job, name) = (&self.job, &self.call.request.name);
         let waiting = async {
-            let ended =
-                if self.timeout.is_none() && flags.iter().any(|(name, _)| *name == "timeout") {
-                    Err(Failure::usage(
-                        "`--timeout` only limits each request; limit the wait with `--max`",
-                    ))
-                } else {
+            let ended = match check_timeout_flag(self.timeout, flags) {
+                Ok(()) => {
                     self.call(environment.variable(AttemptDir::KEEP_JOB_VARIABLE).is_some()).await
-                };
+                }
+                Err(failure) => Err(failure),
+            };
             // A script that ignores exit codes must not run past an approval after an error either.
             if let (Some(_), Err(failure)) = (&job.local.dir, &ended)
                 && !failure.is("released")
@@ -202,7 +214,7 @@ impl Wait<'_> {
     }
 
     /// Waits in this process for as long as a release would lose work: while steps run, or something is unsaved.
-    async fn until_over(&self, keeps_job: bool) -> Result<WaitEnd, Failure> {
+    pub(super) async fn until_over(&self, keeps_job: bool) -> Result<WaitEnd, Failure> {
         let (job, name, began) = (&self.job, &self.call.request.name, Instant::now());
         let left = || self.timeout.map(|timeout| timeout.saturating_sub(began.elapsed()));
         let (mut call, mut was_refused) = (self.call.clone(), false);

@@ -6,13 +6,13 @@ use crate::wire::{AddRequest, PAYLOAD_BYTES_MAX};
 pub(super) const JOB_BYTES_MAX: usize = PAYLOAD_BYTES_MAX + (512 << 10);
 
 /// One job of a file.
-pub(super) struct ParsedJob {
+pub(crate) struct ParsedJob {
     /// The line in which it begins, from 1.
-    pub(super) line: u64,
+    pub(crate) line: u64,
     /// Its number among the jobs that begin in that line, from 1.
-    pub(super) in_line: u64,
+    pub(crate) in_line: u64,
     /// The length of its text.
-    pub(super) bytes: usize,
+    pub(crate) bytes: usize,
     /// The job itself.
-    pub(super) job: AddRequest,
+    pub(crate) job: AddRequest,
 }

@@ -2,11 +2,14 @@
 
 use std::io;
 
-use crate::cli::input::decoded::DecodeError;
+use crate::cli::{
+    base::{Exit, Failure},
+    input::decoded::DecodeError,
+};
 
 /// The error that ends the reading of a file.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ImportError {
+pub(crate) enum ImportError {
     /// A line isn't a valid job.
     #[error("line {line}: {reason}")]
     Bad {
@@ -38,5 +41,11 @@ impl ImportError {
             Some(DecodeError { line: None, .. }) => Self::File(source.to_string()),
             None => Self::Io { line, source },
         }
+    }
+}
+
+impl From<ImportError> for Failure {
+    fn from(error: ImportError) -> Self {
+        Self::new(Exit::FAILED, "bad_line", error.to_string())
     }
 }

@@ -17,7 +17,7 @@ const RECORD_SEPARATOR: u8 = 0x1e;
 
 /// Reads the JSON objects of a text, one after the other. Skips commas, line breaks, the brackets of a list
 /// and code fences between them.
-pub(super) struct ObjectReader<R> {
+pub(crate) struct ObjectReader<R> {
     source: R,
     /// The text read so far; everything before `taken` is processed.
     text: Vec<u8>,

@@ -16,7 +16,7 @@ const BEGINNING_BYTES: u64 = 256 << 10;
 type TextReader = Box<dyn BufRead + Send>;
 
 /// The jobs of a file, in its order.
-pub(super) enum JobReader {
+pub(crate) enum JobReader {
     /// As JSON.
     Json(ObjectReader<TextReader>),
     /// As a table.
@@ -33,7 +33,7 @@ enum FormatHint {
 
 impl JobReader {
     /// Finds the format from the file's name, or else from the beginning of its text.
-    pub(super) fn of(mut text: TextReader, file: &Path) -> Result<Self, ImportError> {
+    pub(crate) fn of(mut text: TextReader, file: &Path) -> Result<Self, ImportError> {
         let first = {
             let beginning = text.fill_buf().map_err(|error| ImportError::of_io(1, error))?;
             let beginning = String::from_utf8_lossy(beginning);
@@ -81,8 +81,13 @@ impl JobReader {
         }
     }
 
+    /// The line of the header, if the file is a table.
+    pub(crate) fn header(&self) -> Option<u64> {
+        self.layout().map(|layout| layout.header)
+    }
+
     /// Returns the next job; `None` at the end.
-    pub(super) fn next(&mut self) -> Result<Option<ParsedJob>, ImportError> {
+    pub(crate) fn next(&mut self) -> Result<Option<ParsedJob>, ImportError> {
         match self {
             Self::Json(objects) => objects.next(),
             Self::Sheet(sheet) => sheet.next(),

@@ -13,7 +13,7 @@ use super::{
 use crate::wire::{AddRequest, ApiError};
 
 /// A table with a header.
-pub(super) struct CsvJobReader<R> {
+pub(crate) struct CsvJobReader<R> {
     layout: CsvLayout,
     rows: RowReader<R>,
     /// Sees each row that becomes a job.

@@ -1,0 +1,161 @@
+//! `queue add --batch`: adds a file of jobs as the children of one job, and waits for them.
+
+use std::{sync::Arc, time::Duration};
+
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use tokio::{task::spawn_blocking, time::Instant};
+
+use super::get;
+use crate::{
+    cli::{
+        base::{Exit, Failure},
+        input::child_items::{ChildItems, ChildPage},
+        output::{
+            child_rows,
+            report::{CommandOutput, Table, jobs, print_stderr},
+        },
+        session::Session,
+    },
+    client::{Answer, ClientError},
+    queue::JobId,
+    wire::{AddChildrenResponse, ChildCounts, Code},
+    worker::script::is_full,
+};
+
+/// How often the progress bar of `--wait` is updated.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The message of the progress bar once a page has found no space.
+const WAITING: &str = "added as space becomes free";
+
+/// A batch with its items.
+pub(super) struct JobBatch<'a> {
+    pub(super) session: &'a Session,
+    pub(super) id: JobId,
+    pub(super) items: Arc<ChildItems>,
+}
+
+impl JobBatch<'_> {
+    pub(super) async fn run(self, wait: Option<Duration>) -> Result<Exit, Failure> {
+        let response = self.add().await?;
+        if let Some(wait) = wait {
+            return self.wait(wait).await;
+        }
+        let line = format!("batch {} has {}", self.id, jobs(self.items.total.into()));
+        let table = Table { header: vec![], rows: vec![vec![line.into()]] };
+        let plain = vec![self.id.to_string()];
+        self.session
+            .end(&CommandOutput { json: response.body, items: None, plain, table }, Exit::OK)
+    }
+
+    /// Sends the items that the batch lacks, and returns the last response.
+    async fn add(&self) -> Result<Answer<AddChildrenResponse>, Failure> {
+        let Self { session, id, items } = self;
+        let mut page = ChildPage { queue: items.queue.clone(), ..items.empty_page(id.clone()) };
+        let mut response = session.client.add_children(&page).await.map_err(cannot_start)?;
+        let progress = self.progress_bar("added").with_position(response.value.added.into());
+        let mut next = None;
+        while response.value.added < items.total {
+            page.offset = response.value.added;
+            page.items = match next {
+                Some((offset, Ok(prepared))) if offset == page.offset => prepared?,
+                _ => items.page_at(page.offset)?,
+            };
+            let end = page.offset + u32::try_from(page.items.len()).unwrap_or_default();
+            let items = Arc::clone(items);
+            let prepared = spawn_blocking(move || items.page_at(end));
+            response = self.send(&page, &progress).await.map_err(|it| self.explained(&page, it))?;
+            progress.set_position(response.value.added.into());
+            next = Some((end, prepared.await));
+        }
+        Ok(response)
+    }
+
+    /// Repeats a page that finds no space, for as long as the batch's own children may free some.
+    async fn send(
+        &self,
+        page: &ChildPage,
+        progress: &ProgressBar,
+    ) -> Result<Answer<AddChildrenResponse>, ClientError> {
+        let (client, mut earlier) = (&self.session.client, None::<ChildCounts>);
+        loop {
+            // The client itself repeats the call with pauses, until `--timeout`.
+            let error = match client.add_children(page).await {
+                Err(error) if is_full(&error) => error,
+                response => return response,
+            };
+            let counts = client.get(&self.id, Duration::ZERO).await.ok();
+            let counts = counts.and_then(|it| it.value.children).map(|it| it.counts);
+            // Without the scope `read`: a queue only refuses the page while a child is unfinished.
+            if !counts.map_or(!error.is_shortage(), |it| it.unfinished > 0 || earlier != counts) {
+                return Err(error);
+            }
+            if progress.message() != WAITING {
+                progress.set_message(WAITING);
+                progress.suspend(|| print_stderr(&format!("note: waiting for space: {error}\n")));
+            }
+            earlier = counts;
+        }
+    }
+
+    /// Adds to an error how many jobs were added, and how to continue.
+    fn explained(&self, page: &ChildPage, error: ClientError) -> Failure {
+        let Self { id, items, .. } = self;
+        let (added, total) = (page.offset, items.total);
+        let failure =
+            items.failure_of(page, error).with("added", added).with("work_id", id.as_str());
+        failure.map_message(|why| {
+            format!("{why}\nbatch {id} has {added} of {total} jobs. The same command continues it")
+        })
+    }
+
+    async fn wait(&self, wait: Duration) -> Result<Exit, Failure> {
+        let (progress, began) = (self.progress_bar("finished"), Instant::now());
+        let interval = if progress.is_hidden() { wait } else { REFRESH_INTERVAL };
+        let response = loop {
+            let left = wait.saturating_sub(began.elapsed());
+            let response = self.session.client.get(&self.id, left.min(interval)).await?;
+            if response.value.job.state.is_terminal() || began.elapsed() >= wait {
+                break response;
+            }
+            if let Some(counts) = response.value.children.map(|it| it.counts) {
+                progress.set_position((counts.added - counts.unfinished).into());
+                progress.set_message(format!("finished, {} unsuccessful", counts.unsuccessful()));
+            }
+        };
+        drop(progress);
+        let (id, job) = (&self.id, &response.value.job);
+        let exit = Exit::of_job(job);
+        if let Some(set) = &response.value.children
+            && exit != Exit::OK
+            && !self.session.style.is_json()
+        {
+            let (state, counts) = (job.state.as_str(), child_rows::in_a_line(&set.counts));
+            let state = if job.state.is_terminal() { state } else { "unfinished" };
+            print_stderr(&format!(
+                "batch {id} ({state}) has {counts}; see `queue children {id}`\n"
+            ));
+        }
+        self.session
+            .end(&CommandOutput { plain: vec![id.to_string()], ..get::report(&response) }, exit)
+    }
+
+    /// Shows the progress on stderr, if that is a terminal.
+    fn progress_bar(&self, message: &'static str) -> ProgressBar {
+        let style = ProgressStyle::with_template("{bar:32} {pos} of {len} jobs {msg}  {eta} left");
+        ProgressBar::new(self.items.total.into())
+            .with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
+            .with_message(message)
+            .with_finish(ProgressFinish::AndClear)
+    }
+}
+
+/// Explains an error of the first request.
+fn cannot_start(error: ClientError) -> Failure {
+    let is_unknown_route = matches!(&error, ClientError::Api(it) if it.code == Code::NotFound);
+    if is_unknown_route {
+        let message = "--batch requires log version 8: upgrade all servers to 0.6 or newer";
+        return Failure::new(Exit::CONFLICT, "wrong_state", message);
+    }
+    error.into()
+}
