@@ -352,7 +352,7 @@ def test_the_commands_for_batches(program, own_server, tmp_path):  # noqa: ARG00
         client.claim("images", wait=20)[0].fail("no such image", retry=False)
         assert adder.wait(20) == 7
         own_server.operate(*callback)
-        assert "no such image" in own_server.operate(*children)
+        assert own_server.operate(*children).split()[::2] == ["0", "failed"]
         own_server.operate(*retry)
         until(lambda: client.batch("album-7").counts().unfinished)
         own_server.operate(*cancel)
