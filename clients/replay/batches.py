@@ -8,6 +8,7 @@ from contextlib import closing
 from time import monotonic
 
 from cases import Case
+from children import run_children
 from processes import HOST, Client, Process, Server, listener
 from programs import for_shell
 from proxy import MAX_AGE_MS, Proxy
@@ -40,6 +41,7 @@ async def run_batch(server: Server, client: Client, cases: list[Case], upgraded:
         case.path.with_suffix(".nodes").write_text(for_shell(case.program))
     proxy, http, steps = Proxy(server, cases, has_error_types=client.name != "shell"), listener(), listener()
     env = {"QUEUE_ADDR": f"{HOST}:{http.getsockname()[1]}", "STEP_PORT": str(steps.getsockname()[1])}
+    env["CHILD_QUEUE"] = f"{folder.name}-children"
 
     def start() -> Process:
         return client.start(folder, len(cases) * 2 + 2, **env)
@@ -50,6 +52,7 @@ async def run_batch(server: Server, client: Client, cases: list[Case], upgraded:
     ):
         worker, deadline = start(), monotonic() + _BATCH_TIMEOUT
         watchers: list[asyncio.Task[None]] = []
+        children = asyncio.create_task(run_children(server, env["CHILD_QUEUE"], cases)) if client.is_workflow else None
         try:
             await asyncio.wait_for(proxy.has_worker.wait(), _STUCK_TIMEOUT)
             await _add(server, folder.name, cases)
@@ -58,6 +61,8 @@ async def run_batch(server: Server, client: Client, cases: list[Case], upgraded:
                     watchers = [asyncio.create_task(_watch(server, it)) for it in cases]
                 await asyncio.sleep(0.02)
                 assert worker.child.poll() is None, f"the worker has exited: see {folder}/worker.log"
+                if children and children.done():
+                    children.result()
                 is_idle = monotonic() > proxy.last_request + _IDLE_TIMEOUT and any(
                     "complete" in it.requests for it in proxy.held
                 )
@@ -76,7 +81,7 @@ async def run_batch(server: Server, client: Client, cases: list[Case], upgraded:
                     case.job = await server.call(f"GET /work/get/{case.path.name}")
         finally:
             worker.signal_all()
-            for task in filter(None, [*watchers, *proxy.connections]):
+            for task in filter(None, [children, *watchers, *proxy.connections]):
                 task.cancel()
 
 

@@ -11,7 +11,7 @@ from programs import Node
 class Event(NamedTuple):
     """A line of a history. The fencing token identifies the run, and is 0 outside runs.
 
-    Interpreters write `begin`, `call`, `outcome` and `end`. The proxy and the runner write the other kinds.
+    Interpreters write `begin`, `call`, `outcome` and `end`. The proxy and the runners write the other kinds.
     """
 
     token: int

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 
 from cases import Case, Event, is_error
 from processes import Client
-from programs import ATTEMPTS, is_sequential, walk
+from programs import ATTEMPTS, SETS, is_sequential, walk
 
 
 @dataclass
@@ -49,8 +49,10 @@ def violations(case: Case, client: Client) -> Iterator[str]:
         same_round = [it for it in runs if it.restarts == restarts]
         yield from _replay(same_round, client.is_ordered or is_sequential(case.program))
         yield from _steps(case, same_round)
+    yield from _children(case, by_token, history)
+    yield from _shortage(case, runs, history)
     if not case.job or not runs:
-        yield "end: the job is stuck"
+        yield "stuck: the job never ends"
         return
     yield from _end(case, runs, client)
     yield from _messages(case, runs, history)
@@ -66,7 +68,7 @@ def _replay(runs: list[_Run], is_ordered: bool) -> Iterator[str]:
             raised = [Event(0, "outcome", last_call, it.value) for it in previous.of("end")]
             if is_ordered and raised and previous.trace()[-2:-1] == raised and last_call not in forgotten:
                 yield f"retry: {last_call} failed the job, but doesn't run again"
-            outcomes = {name: it for name, it in outcomes.items() if not (name in forgotten and is_error(it))}
+            outcomes = {name: it for name, it in outcomes.items() if not (name in forgotten and _is_unsuccessful(name, it))}
             changed = (at for at, it in enumerate(longest) if it.kind != "call" and it.name not in outcomes)
             longest = longest[: next(changed, None)]
         trace = run.trace()
@@ -81,6 +83,46 @@ def _replay(runs: list[_Run], is_ordered: bool) -> Iterator[str]:
         calls |= (called := {it.name for it in trace if it.kind == "call"})
         if trace and trace[-1].kind == "end" and calls != called:
             yield f"branch: a run ended without the earlier calls {sorted(calls - called)}"
+
+
+def _is_unsuccessful(name: str, outcome: str) -> bool:
+    return ("error-" in outcome or outcome == "timeout") if name.startswith(SETS) else is_error(outcome)
+
+
+def _children(case: Case, runs: dict[int, _Run], history: list[Event]) -> Iterator[str]:
+    """Each child is added once. A set's outcome consists of its children's latest outcomes, in the order of its items."""
+    sets = {it["name"]: it for it in walk(case.program) if it["op"] in SETS}
+    ids, latest, token = dict[str, str](), dict[str, str](), 0
+    for event in history:
+        if event.kind == "begin":
+            token = event.token
+        elif event.kind == "retry" and token:
+            forgotten = runs[token].report().value.split()
+            latest = {key: it for key, it in latest.items() if not (key.split("/")[1] in forgotten and is_error(it))}
+        elif event.kind == "child":
+            child, latest[event.name] = event.value.split()
+            if ids.setdefault(event.name, child) != child:
+                yield f"twice: the child {event.name} was added as {ids[event.name]} and as {child}"
+        elif event.kind == "outcome" and (node := sets.get(event.name)) and not (node["ms"] and event.value == "timeout"):
+            rows = [latest.get(f"{runs[event.token].restarts}/{event.name}/{it}", "unfinished") for it in range(node["size"])]
+            errors = [] if node["allows_failures"] else [it for it in rows if is_error(it)]
+            if "unfinished" in rows or event.value != (errors[0] if errors else "+".join(rows) or "empty"):
+                yield f"rows: {event.name} gave {event.value}, but its children gave {rows}"
+
+
+def _shortage(case: Case, runs: list[_Run], history: list[Event]) -> Iterator[str]:
+    """Check that a parent saves before it adds children, and frees its slot if they don't fit."""
+    if {it.token for it in history if it.kind == "postponed"} & {it.token for it in history if it.kind == "begin"}:
+        yield "shortage: a postponed job ran"
+    for run in runs if is_sequential(case.program) else ():
+        is_unsaved = is_rejected = False
+        for event in run.of("unsaved", "page", "rejected"):
+            if event.kind == "unsaved":
+                is_unsaved = event.name == "True"
+            elif event.value == "items":
+                if is_unsaved or is_rejected:
+                    yield f"shortage: {event.name} sent items {'with unsaved outcomes' if is_unsaved else 'after a rejection'}"
+                is_rejected = event.kind == "rejected"
 
 
 def _steps(case: Case, runs: list[_Run]) -> Iterator[str]:

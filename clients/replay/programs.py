@@ -1,4 +1,4 @@
-"""Generates programs as JSON trees. Every node evaluates to a word, or raises a step's error."""
+"""Generates programs as JSON trees. Every node evaluates to a word, or raises a step's or a child's error."""
 
 from collections.abc import Iterator
 from random import Random
@@ -6,6 +6,8 @@ from typing import Any
 
 Node = dict[str, Any]
 TOPICS = ["a", "b"]
+#: The operators that add a child set. A node's name starts with its operator.
+SETS = ("call", "gather")
 #: The default attempt limit of jobs, and so of their steps.
 ATTEMPTS = 3
 
@@ -70,22 +72,31 @@ class Generator:
         ms = random.choice([0, 20, 100]) if self._is_workflow else 3000
         return node(op, name=self._name(op), ms=ms, topics=random.sample(TOPICS, random.randint(1, 2)), close=False)
 
+    def _set(self) -> Node:
+        random = self._random
+        if random.random() < 0.4:
+            return node("call", name=self._name("call"), size=1, ms=None, allows_failures=False)
+        size, ms = random.choice([0, 2, 3, 5]), random.choice([None, None, None, 100])
+        return node("gather", name=self._name("gather"), size=size, ms=ms, allows_failures=random.random() < 0.4)
+
     def _tree(self, depth: int) -> Node:
         random = self._random
         if depth == 0 or random.random() < 0.15:
+            if self._is_workflow and self._may_wait and random.random() < 0.2:
+                return self._set()
             return self._wait() if self._may_wait and random.random() < 0.3 else self._step()
         op = random.choice(["sequence", "if", "try", "try"] + ["all"] * 2 * self._is_workflow + ["race"] * 2 * self._has_races)
         children = []
         for _ in range(3 if op == "if" else 2):
             children.append(child := self._tree(depth - 1))
-            # Concurrent waits are misuse, and a branch can outlive its `all` or `race`.
+            # Concurrent waits and sets are misuse, and a branch can outlive its `all` or `race`.
             if op in ("all", "race") and any("ms" in it for it in walk(child)):
                 self._may_wait = False
         return node(op, *children, rethrows=random.random() < 0.3, cancels=random.random() < 0.5)
 
 
 def for_shell(program: Node) -> str:
-    """Return a line per node: the arguments of `queue`, or an operator with the line numbers of its children."""
+    """Return a line per node: a call with its arguments, or an operator with the line numbers of its children."""
     numbers = {id(it): number for number, it in enumerate(walk(program))}
 
     def line(it: Node) -> str:
@@ -96,6 +107,9 @@ def for_shell(program: Node) -> str:
                 return f"sleep {it['name']} {it['ms']}ms"
             case "wait":
                 return f"wait-for {it['name']}"
+            case "call" | "gather":
+                limit = f" --max {it['ms']}ms" if it["ms"] else ""
+                return f"gather {it['name']} {it['size']} {'allows' if it['allows_failures'] else 'raises'}{limit}"
             case "receive":
                 return f"receive {it['name']} --max {it['ms']}ms --topic {' --topic '.join(it['topics'])}" + " --close" * bool(
                     it["close"]

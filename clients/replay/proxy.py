@@ -9,7 +9,7 @@ from typing import Any
 
 from cases import Case
 from processes import HOST, Server, message, read_message
-from programs import TOPICS
+from programs import SETS, TOPICS
 
 #: The faults, and patterns of the requests at which they can occur.
 FAULTS = {
@@ -17,14 +17,16 @@ FAULTS = {
     "kill-after": "(?!execute).*",
     "drop": "(?!execute).*",  # The response is lost.
     "drain": ".*",
-    "shortage": "save|backoff",  # The next few saves are rejected.
-    "shortage-kill": "save|backoff",  # The worker dies before the shortage ends.
+    "shortage": "save|backoff|page",  # The next few saves and pages of children are rejected.
+    "shortage-kill": "save|backoff|page",  # The worker dies before the shortage ends.
     "shutdown": "execute",  # SIGTERM reaches the worker, its scripts and their steps.
     "age": "backoff",  # A step's backoff exceeds the queue's maximum age.
 }
 _PATTERNS = FAULTS | {"none": "", "upgrade": "wait|checkpoint"}
 MAX_AGE_MS = 6000
-_FULL = {"error": "the disk is full", "code": "disk_full", "retryable": True, "details": {}}
+#: How long a job is released in a shortage. The clients' own 5 s would only slow the test down.
+_SHORTAGE_DELAY_MS = 50
+_STATUSES = {"disk_full": "503 Service Unavailable", "queue_full": "429 Too Many Requests"}
 
 
 class Proxy:
@@ -91,11 +93,13 @@ class Proxy:
 
     def _calls(self, head: bytes, body: bytes) -> list[tuple[Case, str, Any]]:
         """Return the job, the kind and the fields of each call in a request."""
-        if found := re.match(r"GET /work/saved/([\w-]+)\S*token=(\d+)", head.decode()):
-            return [(self._cases[found[1]], "read", {"token": found[2]})]
-        if not (found := re.match(r"POST /work/(save|wait|start|release|restart|fail|complete)", head.decode())):
+        if found := re.match(r"GET /work/(saved|children)/([\w-]+)\S*token=(\d+)", head.decode()):
+            return [(self._cases[found[2]], "read" if found[1] == "saved" else "rows", {"token": found[3]})]
+        if not (found := re.match(r"POST /work/(save|wait|start|release|restart|fail|complete|children)", head.decode())):
             return []
         kind, fields = found[1], json.loads(body)
+        if kind == "children":
+            return [(self._cases[fields["work_id"]], "page", fields)]
         if kind == "save" and "step" not in fields:
             kind = "checkpoint"
         elif kind == "save" and "error" in fields and not fields["error"].get("final"):
@@ -111,9 +115,13 @@ class Proxy:
     ) -> bytes:
         faults = [await self._arrive(case, kind, fields["token"]) for case, kind, fields in calls]
         (case, kind, fields), sent = calls[0], b"".join(request)
-        if "shortage" in faults and (kind in ("save", "backoff") or (kind == "wait" and not fields.get("keep_lease"))):
-            case.log(fields["token"], "rejected", fields.get("step") or fields["name"])
-            return message("HTTP/1.1 503 Service Unavailable", _FULL)
+        if "shortage" in faults and (code := await self._rejection(case, kind, fields)):
+            case.log(fields["token"], "rejected", fields.get("step") or fields["name"], "items" * bool(fields.get("items")))
+            return message(f"HTTP/1.1 {_STATUSES[code]}", {"error": "no space", "code": code, "retryable": True, "details": {}})
+        if "shortage" in faults and kind == "page":  # Only a prefix fits.
+            sent = message("POST /work/children HTTP/1.1", fields | {"items": fields.get("items", [])[:1]})
+        if case.fault.startswith("shortage") and kind == "release" and 4000 < fields.get("delay_ms", 0) <= 10_000:
+            sent = message("POST /work/release HTTP/1.1", fields | {"delay_ms": _SHORTAGE_DELAY_MS})
         if "age" in faults:
             fields["error"]["retry_in_ms"] = MAX_AGE_MS + 1000
             sent = message("POST /work/save HTTP/1.1", fields)
@@ -122,13 +130,42 @@ class Proxy:
         if not head:
             raise ConnectionResetError
         response = json.loads(body)
-        for call, item in zip(calls, response.get("items", [response] * len(calls)), strict=True):
+        items = response.get("items") if kind != "rows" else None
+        for call, item in zip(calls, items or [response] * len(calls), strict=True):
             await self._record(*call, item)
+        if "shortage" in faults and kind == "read" and self._postpones(case, int(fields["token"])):
+            head, body = message("HTTP/1.1 200 OK", response | {"postpone_ms": _SHORTAGE_DELAY_MS}), b""
         if "kill-after" in faults:
             await self._hold(*(call[0] for call in calls))
         if "drop" in faults:
             raise ConnectionResetError
         return head + body
+
+    async def _rejection(self, case: Case, kind: str, fields: Any) -> str | None:
+        """Return the code with which a cluster that is short of space rejects a request, if it does."""
+        if kind not in ("save", "backoff", "wait", "page") or fields.get("keep_lease"):
+            return None
+        # A severe shortage also rejects empty pages, and the saves of a job with an unread set.
+        is_severe = case.random("severity", case.at).random() < 0.25
+        if kind == "wait":
+            return None if fields["name"].startswith(SETS) else "disk_full"
+        if kind != "page":
+            waits = (await self._server.call(f"GET /work/saved/{case.path.name}?workflow=true")).get("waits", {})
+            has_unread_set = any(name.startswith(SETS) and not it["read"] for name, it in waits.items())
+            return None if has_unread_set and not is_severe else "disk_full"
+        counts = (await self._server.call(f"GET /work/children/{case.path.name}?name={fields['name']}")).get("counts")
+        if counts and fields.get("offset", 0) + len(fields.get("items", [])) <= counts["added"]:
+            return None  # A repeat.
+        if is_severe or not fields.get("items"):
+            return "disk_full" if is_severe else None
+        return case.random("page", len(case.requests)).choice(["disk_full", "queue_full", None])
+
+    def _postpones(self, case: Case, token: int) -> bool:
+        """Decide whether a run must not begin."""
+        has_begun = any(it[:2] == (token, "begin") for it in case.history())
+        if postpones := not has_begun and case.random("postpone", len(case.requests)).random() < 0.5:
+            case.log(token, "postponed")
+        return postpones
 
     async def _arrive(self, case: Case, kind: str, token: object) -> str | None:
         """Count a request, hold it if necessary, and return the fault that applies to it."""
@@ -162,13 +199,15 @@ class Proxy:
             case.log(token, "refused", kind, response["code"])
         elif kind in ("save", "backoff", "checkpoint"):
             case.log(token, kind, fields.get("step", ""))
+        elif kind == "page":
+            case.log(token, "page", fields["name"], "items" * bool(fields.get("items")))
         elif kind == "start" and "unsaved" in fields:
             case.log(token, "unsaved", fields["unsaved"])
         elif kind in ("release", "restart", "fail", "complete"):
             case.log(token, "report", kind, *fields.get("forget", []))
         elif kind == "wait" and response["status"] != "waiting":
             value = response.get("value")
-            case.log(token, "waited", fields["name"], value["value"] if isinstance(value, dict) else "")
+            case.log(token, "waited", fields["name"], value.get("value", "") if isinstance(value, dict) else "")
         elif kind == "wait":
             if not fields.get("keep_lease"):
                 case.log(token, "report", "wait")

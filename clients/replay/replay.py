@@ -100,9 +100,9 @@ class _Test:
         return self._judge(client, done)
 
     async def every(self, client: Client) -> bool:
-        """Interrupt programs at every request, with every fault. They have parallel steps, a handler and a wait."""
+        """Interrupt programs at every request, with every fault. They have parallel steps, a handler, a wait and children."""
         candidates = (_case(client, seed) for seed in range(self._options.seed, sys.maxsize))
-        chosen = (it for it in candidates if {"all", "try", "receive"} <= {node["op"] for node in walk(it.program)})
+        chosen = (it for it in candidates if {"all", "try", "receive", "gather"} <= {node["op"] for node in walk(it.program)})
         async with self._server(client) as server:
             plain = await self._run(server, client, [next(chosen) for _ in self._seeds])
             cases = [

@@ -24,12 +24,25 @@ async function work(job) {
     return outcome;
   }
 
-  async function call({ op, name, attempts, ms, topics, close }) {
+  async function runSet({ op, name, size, ms, allows_failures: allowFailures }) {
+    const payloads = Array.from({ length: size }, (_, index) => `${job.id} ${job.restarts}/${name}/${index}`);
+    const items = payloads.map((payload) => ({ queue: process.env.CHILD_QUEUE, payload }));
+    if (op === "call") return (await job.call(name, items[0])).trim();
+    const done = await job.gather(name, items, { allowFailures, ...(ms && { timeoutMs: ms }) });
+    const words = [];
+    if (allowFailures) for await (const row of done.outcomes()) words.push(row.error ?? row.result);
+    else for await (const result of done.results()) words.push(result);
+    return words.map((it) => it.trim()).join("+") || "empty";
+  }
+
+  async function call(node) {
+    const { op, name, attempts, ms, topics, close } = node;
     log("call", name);
     if (op === "step") return job.step(name, () => execute(name), ...(attempts ? [{ maxAttempts: attempts }] : []));
     if (op === "sleep") return job.sleep(name, ms).then(() => "slept");
     if (op === "wait") return job.waitFor(name);
     try {
+      if (op !== "receive") return await runSet(node);
       return (await job.receive(name, topics, { timeoutMs: ms, close })).value;
     } catch (error) {
       if (error instanceof quorate.WaitTimedOut) return "timeout";
@@ -44,8 +57,9 @@ async function work(job) {
       return value;
     } catch (error) {
       if (!isFailure(error)) throw error;
-      if (workflow) assert.equal(error.type, classOf(error.message).name);
-      log(onError, error.message);
+      const isOfChild = workflow && error instanceof quorate.ChildFailed;
+      if (workflow && !isOfChild) assert.equal(error.type, classOf(error.message).name);
+      log(onError, isOfChild ? error.outcome.error : error.message);
       throw error;
     }
   }

@@ -28,8 +28,15 @@ def _returned(outcome: str) -> str:
 def _word(error: Any) -> str:
     if not IS_WORKFLOW:
         return str(error)
+    if isinstance(error, quorate.ChildFailed):
+        assert error.outcome is not None
+        return str(error.outcome.error)
     assert error.type == ERRORS[error.message.partition("-")[0]].__name__
     return str(error.message)
+
+
+def _joined(words: list[str]) -> str:
+    return "+".join(it.strip() for it in words) or "empty"
 
 
 class _Run:
@@ -42,7 +49,7 @@ class _Run:
             file.write(" ".join(map(str, (self.job.token, *words))) + "\n")
 
     def logged(self, kind: str, name: str, value: Any) -> str:
-        self.log(kind, name, word := getattr(value, "value", value) or "slept")
+        self.log(kind, name, word := (getattr(value, "value", value) or "slept").strip())
         return word
 
     @contextmanager
@@ -63,6 +70,13 @@ class _Run:
                 return self.job.sleep(name, node["ms"] / 1000)
             case "wait":
                 return self.job.wait_for(name)
+            case "call" | "gather":
+                payloads = (f"{self.job.id} {self.job.restarts}/{name}/{index}" for index in range(node["size"]))
+                items = [{"queue": os.environ["CHILD_QUEUE"], "payload": it} for it in payloads]
+                if node["op"] == "call":
+                    return self.job.call(name, items[0])
+                timeout = node["ms"] and node["ms"] / 1000
+                return self.job.gather(name, items, timeout=timeout, allow_failures=node["allows_failures"])
         return self.job.receive(name, node["topics"], timeout=node["ms"] / 1000, close=node["close"])
 
     def is_first(self, event: str) -> bool:
@@ -100,10 +114,14 @@ class _Run:
             case "restart" if self.job.last_checkpoint() != 7:
                 self.log("end", "restart")
                 self.job.restart(7)
-            case "step" | "sleep" | "wait" | "receive":
+            case "step" | "sleep" | "wait" | "receive" | "call" | "gather":
                 try:
                     with self.logging_errors("outcome", node["name"]):
                         value = self.call(node, _execute)
+                    if node.get("allows_failures"):
+                        value = _joined([it.error or it.result for it in value.outcomes()])
+                    elif node["op"] == "gather":
+                        value = _joined(list(value.results()))
                 except quorate.WaitTimedOut:
                     value = "timeout"
                 return self.logged("outcome", node["name"], value)
@@ -148,10 +166,14 @@ class _Run:
             case "restart" if await self.job.last_checkpoint() != 7:
                 self.log("end", "restart")
                 await self.job.restart(7)
-            case "step" | "sleep" | "wait" | "receive":
+            case "step" | "sleep" | "wait" | "receive" | "call" | "gather":
                 try:
                     with self.logging_errors("outcome", node["name"]):
                         value = await self.call(node, _execute_async)
+                    if node.get("allows_failures"):
+                        value = _joined([it.error or it.result async for it in value.outcomes()])
+                    elif node["op"] == "gather":
+                        value = _joined([it async for it in value.results()])
                 except quorate.WaitTimedOut:
                     value = "timeout"
                 return self.logged("outcome", node["name"], value)

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs a program under `queue worker`. The file ID.nodes has a line per node, because parsing JSON would cost a process.
-# A node prints its value. Exit codes from 20 to 99 are the errors of steps.
+# A node prints its value. Exit codes from 20 to 99 are the errors of steps, and 7 is a child's.
 
 if [ "${1:-}" = execute ]; then
   exec 3<>"/dev/tcp/127.0.0.1/$STEP_PORT"
@@ -13,7 +13,7 @@ fi
 
 log() { echo "$QUEUE_TOKEN $*" >>"$QUEUE_WORK_ID"; }
 is_first() { [[ $(<"$QUEUE_WORK_ID") != *"$1"* ]]; }
-is_failure() { (($1 >= 20 && $1 < 100)); }
+is_failure() { (($1 == 7 || ($1 >= 20 && $1 < 100))); }
 
 call() {
   local value code
@@ -29,6 +29,25 @@ call() {
     *) return $code ;;
   esac
   log outcome "$2" "$value"
+  printf %s "$value"
+}
+
+# gather NAME SIZE allows|raises FLAG…
+gather() {
+  local items='' index rows code value=''
+  log call "$1"
+  for ((index = 0; index < $2; index++)); do
+    items+="{\"payload\": \"$QUEUE_WORK_ID $QUEUE_RESTARTS/$1/$index\"}"$'\n'
+  done
+  rows=$(queue gather "$1" --queue "$CHILD_QUEUE" --file - "${@:4}" <<<"$items")
+  code=$?
+  case $code:$3 in
+    10:*) value="timeout" ;;
+    7:raises) [[ $rows =~ error-[0-9]+ ]]; log outcome "$1" "${BASH_REMATCH[0]}" && return 7 ;;
+    [07]:*) while [[ $rows =~ ((value|error)-[0-9]+)(.*) ]]; do value+=${value:++}${BASH_REMATCH[1]} rows=${BASH_REMATCH[3]}; done ;;
+    *) return $code ;;
+  esac
+  log outcome "$1" "${value:=empty}"
   printf %s "$value"
 }
 
@@ -67,6 +86,7 @@ evaluate() {
       if [ "$1" = restart ]; then log end restart && queue continue-as-new --state 7; else queue checkpoint --set 7; fi
       ;;
     step) call "$@" -- "$BASH" "$0" execute "$2" ;;
+    gather) gather "${@:2}" ;;
     *) call "$@" ;;
   esac
 }
