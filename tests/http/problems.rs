@@ -13,9 +13,12 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use crate::{
-    disks::{CROWDED, FakeDiskSpace, RESERVE, ROOMY},
+    disks::{CROWDED, FakeDiskSpace, FakeMemory, RESERVE, ROOMY},
     overview::fail,
-    support::{Reply, Setup, TIMEOUT, TestNode, cluster, eventually, pause, poll, with_stall},
+    support::{
+        Reply, Setup, SkippingClock, TIMEOUT, TestNode, cluster, eventually, pause, poll,
+        with_stall,
+    },
 };
 
 /// The machine's clocks, with a wall clock that tests can move forward.
@@ -317,4 +320,85 @@ async fn failures_of_the_last_minutes_come_before_older_troubles() {
     let status = site.get("/status").await.json();
     assert_eq!(status["headline"], "3 jobs of queue old have failed", "it grows again");
     assert_eq!(status["troubles"][0]["since_at_ms"], since_at_ms);
+}
+
+// Situation: memory is short while a callback's dependencies have large results. Other jobs have more dependencies, with small
+// results, and too many to look them all up.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shortage_names_the_job_that_pins_results_until_it_is_cancelled() {
+    let (clock, memory) = (SkippingClock::start(), Arc::new(FakeMemory::with(4000)));
+    let site =
+        Setup { clock: clock.clone(), memory: memory.clone(), ..Setup::default() }.start().await;
+    site.until_upgraded().await;
+    let parts = async |name: &str, count: usize, result: String| {
+        let ids: Vec<_> = (0..count).map(|it| format!("{name}-{it}")).collect();
+        let items: Vec<_> = ids.iter().map(|id| json!({"work_id": id})).collect();
+        site.call("/work/add_batch", json!({"items": items})).await;
+        for _ in 0..count {
+            site.settle("complete", &site.claim().await, json!({"result": result})).await;
+        }
+        [ids, vec!["last".to_owned()]].concat()
+    };
+    site.add(json!({"work_id": "last", "delay_ms": "1d"})).await;
+    let wide = json!({"depends_on": parts("small", 50, "x".repeat(10)).await});
+    site.call("/work/add_batch", json!({"items": vec![wide; 100]})).await;
+    let large = parts("large", 20, "x".repeat(200_000)).await;
+    site.add(json!({"work_id": "sum", "depends_on": large})).await;
+    parts("unpinned", 1, "x".to_owned()).await;
+    clock.skip(2_000);
+    memory.set(200);
+
+    let problem = eventually("memory is short", async || told(&site, "memory_short").await.pop());
+    let problem = problem.await;
+    let named = "Job sum depends on 20 finished jobs with 3.8 MB";
+    assert!(problem["text"].as_str().unwrap().contains(named), "{problem}");
+    assert!(problem["mend"].as_str().unwrap().contains("`queue cancel sum`"), "{problem}");
+    site.job_when("unpinned-0", "tombstone", json!(true)).await;
+    assert!(site.job("large-0").await["result"].is_string(), "a pinned result stays");
+
+    site.call("/work/cancel", json!({"work_id": "sum"})).await;
+    assert!(!told(&site, "memory_short").await[0].to_string().contains("sum"));
+    site.job_when("large-0", "result", Value::Null).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shortage_names_the_batch_that_keeps_results() {
+    let memory = Arc::new(FakeMemory::with(4000));
+    let site = Setup { memory: memory.clone(), ..Setup::default() }.start().await;
+    site.until_upgraded().await;
+    let batch = json!({"work_id": "frames", "total": 11, "items": vec![json!({}); 11]});
+    site.call("/work/children", batch).await;
+    for _ in 0..10 {
+        site.settle("complete", &site.claim().await, json!({"result": "x".repeat(200_000)})).await;
+    }
+    memory.set(280);
+    let problem = eventually("memory is short", async || told(&site, "memory_short").await.pop());
+    let named =
+        "Job frames waits for its children, and keeps 1.9 MB of results of 10 finished jobs";
+    let problem = problem.await;
+    assert!(problem["text"].as_str().unwrap().contains(named), "{problem}");
+}
+
+// Situation: a batch and a parent wait for hours, because their children are delayed.
+#[tokio::test(flavor = "multi_thread")]
+async fn jobs_that_wait_for_children_are_no_problem() {
+    let clock = SkippingClock::start();
+    let site = Setup { clock: clock.clone(), ..Setup::default() }.start().await;
+    site.until_upgraded().await;
+    let items = json!([{"queue": "children", "delay_ms": "1d"}]);
+    site.call("/work/children", json!({"work_id": "batch", "total": 1, "items": items})).await;
+    site.add(json!({"work_id": "parent"})).await;
+    let parent = site.claim().await;
+    site.settle("children", &parent, json!({"total": 1, "items": items})).await;
+    site.settle("wait", &parent, json!({"name": "items", "workflow": true})).await;
+    site.add(json!({"queue": "control"})).await;
+    site.get("/status").await;
+    clock.skip(10 * HOUR_MS);
+
+    let has_problem = async || !told(&site, "queue_unattended").await.is_empty();
+    eventually("the pending job is reported", has_problem).await;
+    let status = site.get("/status").await.json();
+    let subjects = status["troubles"].as_array().unwrap().iter().map(|it| &it["subject"]);
+    assert!(subjects.eq(["control"]), "{status}");
+    assert_eq!([site.state_of("batch").await, site.state_of("parent").await], ["scheduled"; 2]);
 }

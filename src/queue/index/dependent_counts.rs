@@ -1,8 +1,14 @@
 //! The jobs that other jobs depend on, whether these dependencies are met or not.
 
-use std::collections::BTreeMap;
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
-use crate::{JobId, JobState, model::job::Job};
+use crate::{JobId, JobNumber, JobState, model::job::Job};
+
+/// A job with fewer dependencies pins too little to cause a shortage.
+const WIDE_FROM: usize = 16;
 
 /// How many jobs depend on each job. Derived from the jobs; rebuilt at load.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -10,6 +16,8 @@ pub(crate) struct DependentCounts {
     by_job: BTreeMap<JobId, Count>,
     /// The sum of both counts of all jobs. It falls by a job's dependencies when the job ends, and again when it leaves.
     pub(crate) total: usize,
+    /// The unfinished jobs with at least [`WIDE_FROM`] dependencies, by the number of these.
+    wide: BTreeSet<(Reverse<usize>, JobNumber)>,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -34,9 +42,28 @@ impl DependentCounts {
         self.by_job.contains_key(id)
     }
 
+    /// The unfinished jobs with many dependencies: those with the most first, then the oldest.
+    pub(crate) fn widest(&self) -> impl Iterator<Item = JobNumber> {
+        self.wide.iter().map(|(_, job)| *job)
+    }
+
+    #[inline]
+    fn follow_wide(&mut self, job: &Job) {
+        let count = job.depends_on().len();
+        if count < WIDE_FROM {
+            return;
+        }
+        if job.state().is_terminal() {
+            self.wide.remove(&(Reverse(count), job.number));
+        } else {
+            self.wide.insert((Reverse(count), job.number));
+        }
+    }
+
     /// Counts the dependencies of a job that enters the state.
     #[inline]
     pub(crate) fn add(&mut self, job: &Job) {
+        self.follow_wide(job);
         for id in job.depends_on() {
             let is_unfinished = !job.state().is_terminal();
             let count = self.by_job.entry(id.clone()).or_default();
@@ -64,6 +91,7 @@ impl DependentCounts {
         if job.depends_on().is_empty() || before.is_terminal() == job.state().is_terminal() {
             return;
         }
+        self.follow_wide(job);
         for id in job.depends_on() {
             let Some(count) = self.by_job.get_mut(id) else { continue };
             if before.is_terminal() {

@@ -4,6 +4,7 @@ pub(crate) mod children;
 pub(crate) mod errors;
 mod escapes;
 pub(crate) mod filter;
+pub(crate) mod pins;
 pub(crate) mod query;
 pub(crate) mod saved;
 pub(crate) mod weight;

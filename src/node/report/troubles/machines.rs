@@ -4,16 +4,19 @@ use super::{
     observations::{Observations, VoterStatus},
     problem::{MemoryShortage, Problem, ProblemCode, Severity},
     retention::FORGET_IDS,
-    text::{bytes, names, quoted, short, span},
+    text::{bytes, count, names, quoted, short, span},
     voters::stale_backup,
 };
 use crate::{
     node::{basics::RemedyCommand, health::Pressure},
-    queue::JobId,
+    queue::{JobId, PinnedJobs},
 };
 
 /// Wall clocks that differ by more than this are reported, ms.
 const APART_MS: u64 = 1_000;
+/// A shortage names a job whose finished dependencies take more than one part in this many of the memory or the disk. The part is
+/// small because results that have just arrived are in the log's cache and in snapshots, too.
+const PINNED_PART: u64 = 16;
 
 pub(super) fn troubles(seen: &Observations) -> Vec<Problem> {
     let disks = seen.voters.iter().filter_map(|voter| disk(seen, voter));
@@ -75,7 +78,40 @@ fn disk(seen: &Observations, voter: &VoterStatus) -> Option<Problem> {
         }
         _ => shortage.remedy(),
     };
-    Some(Problem::new(ProblemCode::DiskShort, severity, label, &headline, text, remedy))
+    let problem = Problem::new(ProblemCode::DiskShort, severity, label, &headline, text, remedy);
+    let is_cause = |pins: &&PinnedJobs| {
+        let needed_bytes = 3 * pins.memory_bytes + 2 * pins.stored_bytes;
+        needed_bytes > shortage.room.total_bytes / PINNED_PART && !shortage.room.is_crowded()
+    };
+    Some(match seen.pins.as_ref().filter(is_cause).filter(|_| seen.leader.is_some()) {
+        Some(pins) => {
+            let way_out = format!("Give {label} more disk space");
+            with_pins(problem, pins, pins.bytes(), &way_out)
+        }
+        None => problem,
+    })
+}
+
+/// Names the job that causes a shortage. The usual remedies would miss it, because it may be the only job of its queue.
+fn with_pins(problem: Problem, pins: &PinnedJobs, pinned_bytes: u64, way_out: &str) -> Problem {
+    let (job, jobs, size) =
+        (&pins.dependent, count(pins.count, "finished job"), bytes(pinned_bytes));
+    let (cause, advice) = if pins.are_children {
+        (format!("Job {job} waits for its children, and keeps {size} of results of {jobs}"), "")
+    } else {
+        (
+            format!(
+                "Job {job} depends on {jobs} with {size}, which can't be evicted until it ends"
+            ),
+            ", or use a batch, whose results are evicted if necessary",
+        )
+    };
+    let text = format!("{} {cause}.", problem.text);
+    let mend = format!(
+        "{way_out}, or cancel job {job} ({}) to free those results. In future, store large results elsewhere{advice}.",
+        RemedyCommand::on("cancel", job)
+    );
+    Problem { text, mend, ..problem }
 }
 
 fn damaged_payloads(seen: &Observations) -> Option<Problem> {
@@ -130,7 +166,15 @@ fn memory(seen: &Observations, voter: &VoterStatus) -> Option<Problem> {
     } else {
         format!("Give {} more memory.", voter.label)
     };
-    Some(Problem::new(code, severity, &voter.label, &headline, text, remedy))
+    let problem = Problem::new(code, severity, &voter.label, &headline, text, remedy);
+    let is_cause = |pins: &&PinnedJobs| pins.memory_bytes > shortage.used_bytes / PINNED_PART;
+    Some(match seen.pins.as_ref().filter(is_cause).filter(|_| seen.leader.is_some()) {
+        Some(pins) => {
+            let way_out = format!("Give {} more memory (`memory_max_bytes`)", voter.label);
+            with_pins(problem, pins, pins.memory_bytes, &way_out)
+        }
+        None => problem,
+    })
 }
 
 /// Reports slow disks together, because their number matters: an entry needs the disks of a majority.
@@ -309,6 +353,34 @@ mod tests {
         let [problem] = &troubles(&alone)[..] else { panic!("one") };
         assert!(problem.text.starts_with("n1's machine has only 9.0 MB"), "{}", problem.text);
         assert!(!problem.mend.contains("remove-voter"), "{}", problem.mend);
+    }
+
+    #[test]
+    fn a_shortage_names_a_job_only_if_it_pins_a_large_part() {
+        let mut seen = with_free([2_000, 380, 2_000], 1);
+        seen.voters[2].memory_lack = Some(LowMemory {
+            used_bytes: 160 << 20,
+            max_bytes: 120 << 20,
+            available_bytes: None,
+            degree: MemorySeverity::Severe,
+        });
+        let mut named_by = |memory_mb: u64, stored_mb: u64| {
+            let (memory_bytes, stored_bytes) = (memory_mb << 20, stored_mb << 20);
+            let dependent = JobId::parse("-sum").unwrap();
+            seen.pins = Some(PinnedJobs {
+                dependent,
+                are_children: false,
+                count: 200,
+                memory_bytes,
+                stored_bytes,
+            });
+            let problems = troubles(&seen).into_iter();
+            let naming = problems.filter(|it| it.mend.contains("`queue cancel -- -sum`"));
+            naming.map(|it| it.code).collect::<Vec<_>>()
+        };
+        assert_eq!(named_by(5, 0), []);
+        assert_eq!(named_by(5, 40), [ProblemCode::DiskShort]);
+        assert_eq!(named_by(40, 0), [ProblemCode::DiskShort, ProblemCode::MemoryShort]);
     }
 
     #[test]

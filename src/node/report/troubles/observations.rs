@@ -15,7 +15,7 @@ use crate::{
         routing::LeaderChange,
         state::{ArchiveStatus, MissingTask, QueueActivity, QueueAttemptFailureStreak},
     },
-    queue::{DeadLettersView, JobId, QueueName, ScheduleName, State, WallMs},
+    queue::{DeadLettersView, JobId, PinnedJobs, QueueName, ScheduleName, State, WallMs},
 };
 
 /// A schedule that is later than this is reported, ms. A new leader catches up sooner.
@@ -70,6 +70,8 @@ pub(super) struct Observations {
     pub(super) id_growth: Option<IdGrowth>,
     /// Their memory, bytes, if they take most of the state's.
     pub(super) dominant_id_bytes: Option<u64>,
+    /// In a shortage: the most finished jobs that one job keeps from being evicted.
+    pub(super) pins: Option<PinnedJobs>,
     /// The queues whose attempts keep failing.
     pub(super) failing: Vec<(QueueName, QueueAttemptFailureStreak)>,
     /// The queues whose workers lack a task.
@@ -162,6 +164,8 @@ impl Observations {
             let now = state.wall().max(here);
             (now, state.dead_letters(), late(state, now))
         });
+        let is_short = voters.iter().any(|it| it.memory_lack.is_some() || it.disk_lack.is_some());
+        let pins = is_short.then(|| shared.replica.look(|it| it.whole()?.largest_pins())).flatten();
         let others = shared.peers.all().into_iter();
         let others = others.filter_map(|peer| Some((peer.label, health.dns().of(peer.id)?)));
         let own = health.dns().own().map(|lookup| (status.me.label.clone(), lookup));
@@ -189,6 +193,7 @@ impl Observations {
             dead_letters: Some(dead_letters),
             id_growth: IdGrowth::of(node, now),
             dominant_id_bytes: retention::dominant_id_bytes(node),
+            pins,
             failing,
             missing_tasks,
             archive: node.archive.status(),
