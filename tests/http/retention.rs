@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use quorate::{node::Consistency, queue::State};
 use serde_json::{Value, json};
 
 use crate::{
     disks::FakeMemory,
     history::archive_in,
-    support::{Setup, SkippingClock, TestNode, eventually},
+    support::{Setup, SkippingClock, TIMEOUT, TestNode, eventually},
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -81,7 +82,7 @@ async fn a_removed_dependency_comes_from_the_archive_or_is_marked() {
     let marked = json!([{"work_id": "part", "state": "completed", "omitted": true}]);
     let with_archive = Setup { archive: archive_in(&directory), ..Setup::default() };
     for (setup, expected) in
-        [(with_archive, vec![&whole, &whole]), (Setup::default(), vec![&marked])]
+        [(with_archive, vec![&whole, &whole]), (Setup::default(), vec![&marked, &marked])]
     {
         let clock = SkippingClock::start();
         let site = Setup { clock: clock.clone(), ..setup }.start().await;
@@ -106,6 +107,68 @@ async fn a_removed_dependency_comes_from_the_archive_or_is_marked() {
             let work = site.call("/work/claim", claim).await["work"].take();
             assert_eq!(&work["dependencies"], dependencies);
             site.settle("fail", &work, json!({"retry": false})).await;
+        }
+    }
+}
+
+// Situation: a job is retried after its three dependencies are forgotten. Its payload names one, and another tenant reuses the id
+// of another.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forgotten_dependency_is_omitted_under_an_id_that_is_safe_to_show() {
+    let clock = SkippingClock::start();
+    let site = Setup { clock: clock.clone(), key: Some(1), ..Setup::default() }.start().await;
+    eventually("it is closed", async || site.handle.is_closed()).await;
+    site.until_upgraded().await;
+    let call = async |token: &str, path: &str, body: Value| {
+        let headers = [("Authorization", token)];
+        let reply = site.send("POST", path, &headers, body.to_string().as_bytes()).await;
+        assert!(reply.status < 300, "{path}: {reply:?}");
+        reply.json()
+    };
+    let token_for = async |queue: &str| {
+        let token = json!({"name": queue, "scopes": ["work"], "queues": [queue]});
+        let created = call(&site.operator().1, "/tokens", token).await;
+        format!("Bearer {}", created["secret"].as_str().unwrap())
+    };
+    let run = async |token: &str, queue: &str, verb: &str, mut end: Value| {
+        let claim = json!({"node_id": "w", "queues": [queue], "dependencies": true});
+        let mut work = call(token, "/work/claim", claim).await["work"].take();
+        (end["work_id"], end["token"]) = (work["work_id"].take(), work["token"].take());
+        call(token, &format!("/work/{verb}"), end).await;
+        work["dependencies"].take()
+    };
+    let (all, parts) = (site.operator().1, ["named", "secret", "reused"]);
+    for id in parts {
+        call(&all, "/work/add", json!({"work_id": id, "queue": "b"})).await;
+        run(&all, "b", "complete", json!({"result": 7})).await;
+    }
+    let payload = json!({"part": {"$result": "named"}});
+    let sum = json!({"work_id": "sum", "queue": "a", "depends_on": parts, "payload": payload});
+    call(&all, "/work/add", sum).await;
+    run(&all, "a", "fail", json!({"retry": false})).await;
+    eventually("the dependencies are forgotten", async || {
+        clock.skip(3_600_000);
+        call(&site.operator().1, "/work/add", json!({"queue": "other"})).await;
+        let known =
+            |state: &State| parts.iter().any(|id| state.job(&id.parse().unwrap()).is_some());
+        !site.handle.read(Consistency::Stale, TIMEOUT, known).await.unwrap().value
+    })
+    .await;
+    call(&token_for("c").await, "/work/add", json!({"work_id": "reused", "queue": "c"})).await;
+
+    let all = site.operator().1;
+    for (token, ids) in [
+        (&all, ["named", "secret", "unknown-"]),
+        (&token_for("a").await, ["named", "unknown-", "unknown-"]),
+    ] {
+        call(&all, "/work/retry", json!({"work_id": "sum"})).await;
+        let listed = run(token, "a", "fail", json!({"retry": false})).await;
+        for (at, id) in ids.into_iter().enumerate() {
+            assert!(
+                listed[at]["work_id"].as_str().is_some_and(|it| it.starts_with(id)),
+                "{listed}"
+            );
+            assert_eq!(listed[at]["omitted"], true);
         }
     }
 }

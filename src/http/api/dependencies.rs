@@ -1,6 +1,10 @@
 //! The states and results of the jobs that claimed jobs depend on.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::OnceLock,
+    time::Duration,
+};
 
 use tokio::time::{Instant, timeout_at};
 
@@ -10,7 +14,7 @@ use crate::{
         convert::present,
     },
     node::{Consistency, Unavailable},
-    queue::{ClaimedJob, DependencyView, JobId, JobOrTombstone, JobState, State, WallMs},
+    queue::{ClaimedJob, DependencyView, Grant, JobId, JobOrTombstone, JobState, State, WallMs},
     wire::{Dependency, Work},
 };
 
@@ -24,8 +28,32 @@ enum Known {
     Whole(DependencyView),
     /// A completed job of which only a tombstone is left. It may have had a result.
     WithoutResult(DependencyView),
-    /// Not even a tombstone is left. With the time at which the dependent job was added.
-    Forgotten(JobId, WallMs),
+    /// Not even a tombstone is left. With the time at which the dependent job was added, and whether the caller sees a
+    /// later job with this id.
+    Forgotten(JobId, WallMs, bool),
+}
+
+/// A dependency of which neither the state nor the archive has a trace.
+struct Gone {
+    id: JobId,
+    /// Whether the caller sees a later job with this id.
+    is_reused: bool,
+}
+
+impl Gone {
+    /// Lists it as a completed job whose result is omitted, so that the job doesn't run as if it had no such input.
+    ///
+    /// It gets a made-up id if its own would mislead or reveal something: clients read an omitted result by its id, and nobody
+    /// knows any more which tenant it belonged to.
+    fn listed(self, call: &Call, may_name: impl FnOnce(&JobId) -> bool) -> Dependency {
+        let work_id = if !self.is_reused && may_name(&self.id) {
+            self.id
+        } else {
+            let made_up = format!("unknown-{}", call.server.handle.fresh_id());
+            JobId::parse(&made_up).expect("a fresh id is a name")
+        };
+        Dependency { work_id, state: JobState::Completed, result: None, omitted: true }
+    }
 }
 
 /// The dependencies of the claimed jobs, as far as the caller may see them.
@@ -33,15 +61,25 @@ pub(super) async fn of_claimed(
     call: &Call,
     claimed: &[ClaimedJob],
 ) -> Result<BTreeMap<JobId, Vec<Dependency>>, Unavailable> {
-    let known = read_state(call, claimed).await?;
+    let grants = grants(claimed);
+    let known = read_state(call, &grants).await?;
     let (mut all, mut bytes, deadline) = (BTreeMap::new(), 0, Instant::now() + ARCHIVE_TIMEOUT);
-    for (job, known) in known {
-        let dependencies: &mut Vec<_> = all.entry(job).or_default();
+    for (grant, known) in grants.into_iter().zip(known) {
+        let dependencies: &mut Vec<_> = all.entry(grant.job.clone()).or_default();
+        // The caller knows the ids in the payload anyway. Python needs them to recognize the results among a task's arguments.
+        let in_payload = OnceLock::new();
+        let may_name = |id: &JobId| {
+            call.sees(None)
+                || in_payload.get_or_init(|| texts_in(grant)).contains(id.as_str().as_bytes())
+        };
         for known in known {
-            let completed = complete(call, known, deadline).await;
-            let Some((view, is_removed)) = completed.filter(|it| call.sees(it.0.queue.as_ref()))
-            else {
-                continue;
+            let (view, is_removed) = match complete(call, known, deadline).await {
+                Ok(found) if call.sees(found.0.queue.as_ref()) => found,
+                Ok(_) => continue,
+                Err(gone) => {
+                    dependencies.push(gone.listed(call, may_name));
+                    continue;
+                }
             };
             bytes += view.result.as_ref().map_or(0, bytes::Bytes::len);
             let omitted = is_removed || view.result.is_some() && bytes > RESULTS_BYTES_MAX;
@@ -61,17 +99,22 @@ pub(super) fn attach(work: &mut [Work], mut known: BTreeMap<JobId, Vec<Dependenc
     }
 }
 
-async fn read_state(
-    call: &Call,
-    claimed: &[ClaimedJob],
-) -> Result<Vec<(JobId, Vec<Known>)>, Unavailable> {
-    let jobs: Vec<JobId> = claimed
-        .iter()
-        .filter_map(|claimed| match claimed {
-            ClaimedJob::Granted(grant) => Some(grant.job.clone()),
-            ClaimedJob::Lost { .. } => None,
-        })
-        .collect();
+fn grants(claimed: &[ClaimedJob]) -> Vec<&Grant> {
+    let granted = claimed.iter().filter_map(|claimed| match claimed {
+        ClaimedJob::Granted(grant) => Some(grant),
+        ClaimedJob::Lost { .. } => None,
+    });
+    granted.collect()
+}
+
+/// The parts of a job's payload between quotation marks.
+fn texts_in(grant: &Grant) -> BTreeSet<&[u8]> {
+    grant.payload.bytes.here().into_iter().flat_map(|it| it.split(|byte| *byte == b'"')).collect()
+}
+
+/// The dependencies of each granted job.
+async fn read_state(call: &Call, grants: &[&Grant]) -> Result<Vec<Vec<Known>>, Unavailable> {
+    let jobs: Vec<JobId> = grants.iter().map(|grant| grant.job.clone()).collect();
     let (mut known, mut jobs) = (Vec::new(), jobs.into_iter());
     let mut consistency = Consistency::Linearizable;
     // Writes wait during a read, and a thousand jobs may have a million dependencies.
@@ -82,8 +125,7 @@ async fn read_state(
                 && let Some(job) = jobs.next()
             {
                 count += state.dependency_count(&job);
-                let dependencies = known_in(state, &job);
-                known.push((job, dependencies));
+                known.push(known_in(call, state, &job));
             }
         };
         // The jobs are already granted, so the error "certainly not applied" would be wrong.
@@ -96,7 +138,7 @@ async fn read_state(
 }
 
 /// A job's dependencies, in the job's order.
-fn known_in(state: &State, job: &JobId) -> Vec<Known> {
+fn known_in(call: &Call, state: &State, job: &JobId) -> Vec<Known> {
     let classify = |view: DependencyView| {
         let is_removed = view.state == JobState::Completed
             && view.result.is_none()
@@ -109,37 +151,48 @@ fn known_in(state: &State, job: &JobId) -> Vec<Known> {
         return views.into_iter().map(classify).collect();
     };
     let mut views = views.into_iter().peekable();
-    let known = job.depends_on.iter().filter_map(|id| match views.next_if(|it| it.id == *id) {
-        Some(view) => Some(classify(view)),
-        None => state.outline(id).is_none().then(|| Known::Forgotten(id.clone(), job.added_at)),
+    let is_reused = |id| state.outline(id).is_some_and(|later| call.sees(later.queue.as_ref()));
+    let known = job.depends_on.iter().map(|id| match views.next_if(|it| it.id == *id) {
+        Some(view) => classify(view),
+        None => Known::Forgotten(id.clone(), job.added_at, is_reused(id)),
     });
     known.collect()
 }
 
 /// Completes a dependency from the archive. Also returns whether its result may have been removed.
-async fn complete(call: &Call, known: Known, deadline: Instant) -> Option<(DependencyView, bool)> {
+async fn complete(
+    call: &Call,
+    known: Known,
+    deadline: Instant,
+) -> Result<(DependencyView, bool), Gone> {
     let archived = async |id: &JobId| {
         let reading = (Instant::now() < deadline).then(|| call.server.handle.archived(id))?;
         timeout_at(deadline, reading).await.ok()?.ok()?
     };
     match known {
-        Known::Whole(view) => Some((view, false)),
+        Known::Whole(view) => Ok((view, false)),
         Known::WithoutResult(view) => {
             let job = archived(&view.id).await;
             let job = job.filter(|it| {
                 it.state == view.state && view.queue.as_ref().is_none_or(|queue| *queue == it.queue)
             });
             let is_removed = job.is_none();
-            Some((DependencyView { result: job.and_then(|it| it.result), ..view }, is_removed))
+            Ok((DependencyView { result: job.and_then(|it| it.result), ..view }, is_removed))
         }
-        Known::Forgotten(id, added_at) => {
+        Known::Forgotten(id, added_at, is_reused) => {
             // A later job may have reused the id.
-            let job = archived(&id).await.filter(|it| it.added_at <= added_at)?;
+            let job = match archived(&id).await {
+                Some(job) if job.added_at <= added_at => job,
+                later => {
+                    let is_reused = is_reused || later.is_some_and(|it| call.sees(Some(&it.queue)));
+                    return Err(Gone { id, is_reused });
+                }
+            };
             let (state, result) = match job.dead_letter_of {
                 Some(_) => (JobState::Failed, None),
                 None => (job.state, job.result),
             };
-            Some((DependencyView { id, state, queue: Some(job.queue), result }, false))
+            Ok((DependencyView { id, state, queue: Some(job.queue), result }, false))
         }
     }
 }
