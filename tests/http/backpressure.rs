@@ -46,7 +46,9 @@ impl<'a> Client<'a> {
     async fn on(&self, job: &Value, verb: &str, body: &Value) -> bool {
         let mut body = body.clone();
         body["work_id"] = job["work_id"].clone();
-        if !["signal", "send", "retry"].contains(&verb) {
+        if body.as_object_mut().unwrap().remove("is_batch").is_some() {
+            body["work_id"] = json!(format!("batch-of-{}", job["work_id"].as_str().unwrap()));
+        } else if !["signal", "send", "retry"].contains(&verb) {
             body["token"] = job["token"].clone();
         }
         self.call(verb, &body).await.is_some()
@@ -129,6 +131,36 @@ fn cases() -> Vec<(Threshold, Vec<(&'static str, Value)>)> {
     ]
 }
 
+/// The same for the calls of parents, and of the adders of batches.
+fn cases_of_children() -> Vec<(Threshold, Vec<(&'static str, Value)>)> {
+    use Threshold::{Halfway, Never, Step2, Step3, Step4};
+    let body = |offset: u32, count| json!({"total": 2, "offset": offset, "items": vec![json!({"queue": "children"}); count]});
+    let page = |offset, count| ("children", body(offset, count));
+    let batch = |offset, count| {
+        let mut body = body(offset, count);
+        body["is_batch"] = json!(true);
+        ("children", body)
+    };
+    let unsaved = || ("start", json!({"unsaved": true}));
+    let step = || ("save", json!({"step": "s", "workflow": true, "value": "x".repeat(1000)}));
+    let wait = || ("wait", json!({"name": "items", "workflow": true}));
+    vec![
+        (Step2, vec![batch(0, 1)]),
+        (Step2, vec![batch(0, 1), batch(1, 1)]),
+        (Step2, vec![page(0, 1), page(1, 1)]),
+        (Halfway, vec![unsaved(), step()]),
+        (Halfway, vec![page(0, 0), step()]),
+        (Step3, vec![page(0, 1)]),
+        (Step3, vec![page(0, 0), page(0, 2)]),
+        (Step4, vec![page(0, 0)]),
+        (Step4, vec![unsaved(), page(0, 0), step()]),
+        (Never, vec![batch(0, 1), batch(0, 1)]),
+        (Never, vec![page(0, 1), page(0, 1)]),
+        (Never, vec![page(0, 1), page(0, 0)]),
+        (Never, vec![page(0, 2), wait()]),
+    ]
+}
+
 /// Tries all cases at each threshold, and every command at step 3. `reach` returns when this many MB are known to be left.
 async fn check_thresholds(
     client: Client<'_>,
@@ -136,7 +168,7 @@ async fn check_thresholds(
     reach: impl AsyncFn(u64),
 ) {
     let mut every = Some(EveryCommand::prepare(client.site, "every").await);
-    let cases = cases();
+    let cases = [cases(), cases_of_children()].concat();
     assert!(client.add("q", thresholds.len() * cases.len()).await);
     let jobs = client.claim_all("q").await;
     for (job, (_, calls)) in jobs.iter().zip(cases.iter().cycle()) {
