@@ -500,6 +500,7 @@ fn answered(rev: u64, response: CommandReply) -> CallOutcome {
         | CommandReply::ErrorSaved { once: first, .. }
         | CommandReply::Waited { once: first, .. }
         | CommandReply::Signalled(first)
+        | CommandReply::ChildrenAdded { once: first, .. }
         | CommandReply::WorkerDown(first) => once(first),
         CommandReply::RoomMade(steps) => ok(json!({"steps": steps})),
         CommandReply::SharePaused

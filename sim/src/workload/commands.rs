@@ -7,7 +7,7 @@ use quorate::{
     node::{NotAppliedReason, Unavailable},
     queue::{
         Action, BulkAction, Command, Complete, NewJob, Outcome, QueuePattern, QueueRestriction,
-        SaveTarget, Version,
+        SaveTarget, SetOwner, Version,
     },
 };
 use tokio::time::{self, error::Elapsed};
@@ -19,7 +19,7 @@ use crate::conditions::{DISK_FULL, MEMORY_FULL};
 pub(super) const SHORT_RESULT_BYTES: usize = 256;
 
 /// The kinds of commands that clients submit, as [`kind`] names them. Claims go another way, and have their own checkers.
-pub const COMMANDS: [&str; 60] = [
+pub const COMMANDS: [&str; 62] = [
     "`add`",
     "`add` with conditions",
     "`start`",
@@ -80,6 +80,8 @@ pub const COMMANDS: [&str; 60] = [
     "`send`",
     "`restart`",
     "a mark of an attempt",
+    "a parent's children",
+    "a batch's children",
 ];
 
 /// The response to one attempt.
@@ -147,6 +149,7 @@ fn may_be_limited(command: &Command) -> bool {
         | Command::WaitWith(_)
         | Command::Send(_)
         | Command::Restart(_)
+        | Command::AddChildren(_)
         | Command::MarkAttempt(..)
         | Command::Cancel(_) => true,
         _ => false,
@@ -210,6 +213,10 @@ fn kind(command: &Command) -> &'static str {
         Command::Send(_) => "`send`",
         Command::Restart(_) => "`restart`",
         Command::MarkAttempt(..) => "a mark of an attempt",
+        Command::AddChildren(page) => match page.owner {
+            SetOwner::Lease(_) => "a parent's children",
+            SetOwner::Batch(_) => "a batch's children",
+        },
         Command::Announce(_) => "`announce`",
         Command::Operate(operation) => kind_of_action(&operation.action),
         Command::Within(_) => "a command for some queues",
@@ -219,6 +226,7 @@ fn kind(command: &Command) -> &'static str {
         | Command::TakeOver(_)
         | Command::Fire(_)
         | Command::SetShortage(_)
+        | Command::EvictRows(_)
         | Command::MakeRoom(_) => unreachable!("only leaders propose it"),
     }
 }

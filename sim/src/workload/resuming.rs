@@ -45,6 +45,7 @@ impl Client {
             }
             for holding in held {
                 let Some(record) = records.get_mut(&holding.job) else {
+                    self.add_children(&holding, &queue).await;
                     self.run_as_workflow(&holding).await;
                     _ = self.answer(Command::Cancel(Cancel { job: holding.job })).await;
                     continue;

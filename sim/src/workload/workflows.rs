@@ -1,13 +1,45 @@
 //! The calls of a workflow. The invariants and the replicas' hashes check their results, through crashes and snapshots.
 
+use std::collections::BTreeSet;
+
 use quorate::queue::{
-    AttemptMark, Command, Fail, LeaseRef, Restart, Retry, Save, SaveTarget, SendMessage, Signal,
-    StepFailure, StepName, Wait, WorkflowWait,
+    AddChildren, AddWithConditions, AttemptMark, Cancel, Command, Fail, JobId, LeaseRef, QueueName,
+    Restart, Retry, Save, SaveTarget, SendMessage, SetOwner, Signal, StepFailure, StepName, Wait,
+    WorkflowWait,
 };
 
-use super::{Client, name};
+use super::{Client, name, new_job};
 
 impl Client {
+    /// Adds two pages of children to a leased job and to a new batch, and cancels the batch. No worker takes the children, so only
+    /// cancelled or dropped sets end them.
+    pub(super) async fn add_children(&mut self, holding: &LeaseRef, queue: &str) {
+        let (batch, queue) = (name(&self.fresh_name(), JobId::parse), format!("{queue}.children"));
+        for (parent, owner) in [
+            (holding.job.clone(), SetOwner::Lease(holding.token)),
+            (batch.clone(), SetOwner::Batch(name(&queue, QueueName::parse))),
+        ] {
+            for offset in 0..2 {
+                let jobs = vec![new_job(&queue, name(&self.fresh_name(), JobId::parse))];
+                let page = AddChildren {
+                    parent: parent.clone(),
+                    owner: owner.clone(),
+                    name: name("items", StepName::parse),
+                    total: 2,
+                    digest: None,
+                    offset,
+                    add: AddWithConditions {
+                        jobs,
+                        conditions: Vec::new(),
+                        private: BTreeSet::new(),
+                    },
+                };
+                _ = self.answer(Command::AddChildren(Box::new(page))).await;
+            }
+        }
+        _ = self.answer(Command::Cancel(Cancel { job: batch })).await;
+    }
+
     /// Runs one attempt of a job that no checker follows. It ends with a restart or a failure, and leaves a message unread.
     pub(super) async fn run_as_workflow(&self, holding: &LeaseRef) {
         let [step, topic, approval] =
