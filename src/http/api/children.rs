@@ -161,13 +161,14 @@ fn outcome_bytes(row: &RowView) -> usize {
 }
 
 fn row(row: RowView) -> ChildRow {
+    // The limit comes first, because a shortage cuts a job's error to 64 bytes.
     let omitted_reason = row.is_omitted.then(|| {
-        let cause = if row.job.is_some() {
-            format!("the results of a set are limited to {} MiB, and the child has been removed", SET_RESULT_BYTES_MAX >> 20)
+        let limit = if row.job.is_some() {
+            format!("a set keeps {} MiB of results, and the child is gone", SET_RESULT_BYTES_MAX >> 20)
         } else {
-            "a server was near its limit of memory (`memory_max_bytes`) or disk space".to_owned()
+            "`memory_max_bytes` or a disk was nearly full".to_owned()
         };
-        format!("the result of child {} wasn't kept, because {cause}; store large results elsewhere, and return their address", row.index)
+        format!("{limit}, so the result of child {} was dropped; store large results elsewhere, and return their address", row.index)
     });
     ChildRow {
         index: row.index,

@@ -14,9 +14,11 @@ use crate::{
 const OPEN_PARENTS_MAX: usize = 8;
 /// How many parents are searched for those.
 const PARENTS_SEARCHED: usize = 1000;
-/// A postponement lasts a second, and up to this long for each unfinished job of the queue, ms. So postponed jobs return at about
-/// 100 per second, however many there are, and leave the workers time for the children.
+/// The first postponement lasts a second, and up to this long for each unfinished job of the queue, ms. So postponed jobs return
+/// at about 100 per second, however many there are. Slower workers would still have no time for the children, so later ones grow.
 const POSTPONE_MS_PER_JOB: u64 = 20;
+/// They grow up to ten times that, or up to this long, ms.
+const POSTPONE_MS_MAX: u64 = 600_000;
 
 /// The sets of a parent or a batch.
 #[derive(Debug, Clone, Copy)]
@@ -161,7 +163,11 @@ impl State {
         parents
             .filter(|it| !self.job_numbered(it.2).state().is_terminal())
             .nth(OPEN_PARENTS_MAX - 1)?;
-        let spread_ms = POSTPONE_MS_PER_JOB * self.indexes.counts.of(queue).unfinished();
+        let first_ms = POSTPONE_MS_PER_JOB * self.indexes.counts.of(queue).unfinished();
+        let last_end = job.attempts.iter().rev().find_map(|it| Some(it.ended.as_ref()?.at));
+        let away_ms = last_end.map_or(0, |at| self.wall.0.saturating_sub(at.0));
+        let spread_ms =
+            away_ms.saturating_mul(4).clamp(first_ms, POSTPONE_MS_MAX.max(10 * first_ms));
         Some(1000 + chain::hash_of(&job.last_token()) % (spread_ms + 1))
     }
 }
