@@ -111,6 +111,86 @@ fn a_workflow_and_its_mailbox_are_out_of_reach() {
     assert_eq!(a.get(saved)["code"], "not_found");
 }
 
+// Situation: A knows the ids of B's batch and parent, and the parent's fencing token.
+#[test]
+fn pages_and_rows_of_a_foreign_parent_are_out_of_reach() {
+    let site = Fixture::start();
+    let (mut a, mut b) = (site.connect("a"), site.connect("b"));
+    b.post("/work/add", &json!({"queue": "b", "work_id": "parent", "lease_ms": "10m"}));
+    let token =
+        b.post("/work/claim", &json!({"node_id": "w", "queues": ["b"]}))["work"]["token"].take();
+    let page = |id: &str, queue: &str, child: &str| {
+        let mut page = json!({"work_id": id, "total": 2, "items": [{"queue": child}]});
+        let (field, value) =
+            if id == "parent" { ("token", token.clone()) } else { ("queue", json!(queue)) };
+        page[field] = value;
+        page
+    };
+    for (id, code) in [("parent", "not_found"), ("batch", "id_conflict")] {
+        assert_eq!(b.post("/work/children", &page(id, "b", "a"))["code"], "forbidden", "{id}");
+        assert_eq!(b.post("/work/children", &page(id, "b", "b"))["added"], 1, "{id}");
+        let mut foreign = page(id, "a", "a");
+        assert_eq!(a.post("/work/children", &foreign)["code"], code, "{id}");
+        // A later page is answered as if the id were unknown.
+        foreign["offset"] = json!(1);
+        let later = a.post("/work/children", &foreign);
+        assert!(later["code"] == "not_found" || later["added"] == 0, "{later}");
+        for query in [String::new(), format!("?token={token}")] {
+            assert_eq!(a.get(&format!("/work/children/{id}{query}"))["code"], "not_found", "{id}");
+        }
+        assert_eq!(b.get(&format!("/work/children/{id}"))["counts"]["added"], 1, "{id}");
+    }
+    assert_eq!(a.post("/work/children", &page("new", "b", "a"))["code"], "forbidden");
+    assert_eq!(site.connect("all").get("/work/count?queue=a")["count"], 0);
+}
+
+// Situation: a token for all queues gives a batch of A a child in B's queue, and another batch of A such a grandchild.
+#[test]
+fn foreign_descendants_are_only_counted_and_keep_a_token_from_cancelling() {
+    let site = Fixture::start();
+    let (mut a, mut all) = (site.connect("a"), site.connect("all"));
+    let batch =
+        |id: &str, items: Value| json!({"work_id": id, "queue": "a", "total": 2, "items": items});
+    all.post("/work/children", &batch("near", json!([{"queue": "b"}, {"queue": "a"}])));
+    a.post("/work/children", &batch("far", json!([{"queue": "a2", "lease_ms": "10m"}])));
+    let child = all.post("/work/claim", &json!({"node_id": "w", "queues": ["a2"]}))["work"].take();
+    let (id, token) = (&child["work_id"], &child["token"]);
+    let page = json!({"work_id": id, "token": token, "total": 1, "items": [{"queue": "b2"}]});
+    assert_eq!(all.post("/work/children", &page)["added"], 1);
+    for id in [&json!("near"), &json!("far"), id] {
+        assert_eq!(a.post("/work/cancel", &json!({"work_id": id}))["code"], "forbidden", "{id}");
+    }
+    let rows = a.get("/work/children/near");
+    assert_eq!(
+        json!([rows["counts"]["unfinished"], rows["items"][0]["index"], rows["items"][1]]),
+        json!([2, 1, null])
+    );
+
+    let work = all.post("/work/claim", &json!({"node_id": "w", "queues": ["b2"]}))["work"].take();
+    all.post(
+        "/work/complete",
+        &json!({"work_id": work["work_id"], "token": work["token"], "result": "secret"}),
+    );
+    let (name, wait) = (
+        id.as_str().unwrap(),
+        json!({"work_id": id, "token": token, "name": "items", "workflow": true}),
+    );
+    let value = a.post("/work/wait", &wait)["value"].take();
+    assert_eq!(value["completed"], 1);
+    let paths = ["children/@", "saved/@?workflow=true", "get/@?related=true"];
+    for seen in paths
+        .map(|path| a.get(&format!("/work/{}", path.replace('@', name))))
+        .iter()
+        .chain([&value])
+    {
+        let text = seen.to_string();
+        let has_leak = text.contains("secret") || text.contains(work["work_id"].as_str().unwrap());
+        assert!(seen["code"].is_null() && !has_leak, "{seen}");
+    }
+    a.post("/work/children", &batch("own", json!([{"queue": "a2"}])));
+    assert_eq!(a.post("/work/cancel", &json!({"work_id": "own"}))["status"], "cancelled");
+}
+
 // Situation: A keeps cancelling, and depending on, the id that B adds next.
 #[test]
 fn a_job_that_is_on_its_way_is_out_of_reach() {

@@ -9,6 +9,7 @@ mod admin;
 mod audit;
 mod backup;
 mod bench;
+mod children;
 mod clients;
 mod closed;
 mod config;

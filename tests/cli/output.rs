@@ -200,11 +200,14 @@ fn every_format_is_taken_by_every_verb() {
         let is_kept = until(TIMEOUT, || !user.queue(&["history"]).with_code(0).is_empty());
         assert!(is_kept, "the archive has it");
         let key = user.write("servers.key", &"5e".repeat(32));
+        let items = user.write("items.jsonl", "{}");
         let copy = user.path(&format!("{format}.backup")).display().to_string();
         let restored = user.path(&format!("{format}.restored")).display().to_string();
         let folder = user.path(&format!("{format}.settings")).display().to_string();
         for words in [
             &["history"][..],
+            &["add", "items", "--file", &items, "--batch", "batch"],
+            &["children", "batch"],
             &["usage"],
             &["retry", format],
             &["discard", "--queue", format],
@@ -239,7 +242,7 @@ fn every_format_is_taken_by_every_verb() {
     let endless = ["dev", "dashboard"];
     // They print a job's own values: `tests/cli/steps.rs`.
     asked.extend(
-        ["step", "checkpoint", "sleep", "wait-for", "receive", "continue-as-new"]
+        ["step", "checkpoint", "sleep", "wait-for", "receive", "gather", "continue-as-new"]
             .map(str::to_owned),
     );
     // It needs PostgreSQL: `clients/python/tests/test_outbox.py`.

@@ -220,12 +220,22 @@ pub(crate) fn proxy(
     server: &Server,
     refusal: impl Fn(&str) -> Option<ApiError> + Clone + Send + 'static,
 ) -> String {
+    responding_proxy(server, move |request| {
+        refusal(request).map(|error| (if error.retryable { 503 } else { 400 }, json!(error)))
+    })
+}
+
+/// The same with any status and body.
+pub(crate) fn responding_proxy(
+    server: &Server,
+    respond: impl Fn(&str) -> Option<(u16, Value)> + Clone + Send + 'static,
+) -> String {
     let (address, port) = (format!("127.0.0.1:{}", two_ports()), server.port);
     let listener = TcpListener::bind(&address).unwrap();
     thread::spawn(move || {
         for client in listener.incoming().flatten() {
-            let refusal = refusal.clone();
-            thread::spawn(move || forward(&client, port, refusal));
+            let respond = respond.clone();
+            thread::spawn(move || forward(&client, port, respond));
         }
     });
     address
@@ -244,15 +254,14 @@ pub(crate) fn short_proxy(user: &User, server: &Server) -> String {
 fn forward(
     mut client: &TcpStream,
     port: u16,
-    refusal: impl Fn(&str) -> Option<ApiError>,
+    respond: impl Fn(&str) -> Option<(u16, Value)>,
 ) -> io::Result<()> {
     let (mut reader, mut head, mut body) = (BufReader::new(client), String::new(), String::new());
     while reader.read_line(&mut head)? > 2 {}
     let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
     reader.take(length.unwrap_or(0)).read_to_string(&mut body)?;
-    if let Some(error) = refusal(&format!("{head}{body}")) {
-        let status = if error.retryable { 503 } else { 400 };
-        return write!(client, "HTTP/1.1 {status} X\r\nconnection: close\r\n\r\n{}", json!(error));
+    if let Some((status, body)) = respond(&format!("{head}{body}")) {
+        return write!(client, "HTTP/1.1 {status} X\r\nconnection: close\r\n\r\n{body}");
     }
     let mut server = TcpStream::connect(("127.0.0.1", port))?;
     write!(server, "{}\r\nconnection: close\r\n\r\n{body}", head.trim_end())?;
