@@ -1,10 +1,11 @@
 //! How long one apply takes while very many jobs change at once: a purge of a million, a dependency
-//! that fails a hundred thousand, a hundred thousand leases that end in one instant.
+//! that fails a hundred thousand, a hundred thousand leases that end in one instant, and a million
+//! children that are cancelled, retried or dropped.
 //!
-//! `cargo bench -p queue --bench purge_stall [-- JOBS]` prints a row for each, alone and while a snapshot shares
-//! every job. Each of these takes effect at once and is worked off in bounded steps (guarantees, rule 9):
+//! `cargo bench -p queue --bench purge_stall [-- [children] JOBS]` prints a row for each, or only for the children,
+//! alone and while a snapshot shares every job. Each of these takes effect at once and is worked off in bounded steps (guarantees, rule 9):
 //! the table says in how many entries, and how long the longest took. After every entry the counts
-//! must be what they should be, and every entry claims: nothing may be granted. It fails when an apply
+//! must be what they should be, and every entry of a purge claims: nothing may be granted. It fails when an apply
 //! took more than 5 ms of the processor.
 
 #![expect(clippy::print_stdout, reason = "a benchmark prints its table")]
@@ -16,9 +17,10 @@ use std::{collections::BTreeSet, process::ExitCode, time::Duration};
 
 use load::{Load, granted};
 use queue::{
-    Action, Add, AddWithConditions, BulkAction, BulkCommand, Claim, Command, CommandReply,
-    Conditions, Delay, Fail, Filter, GroupName, JOBS_AT_ONCE, JobChange, JobState, LeaseRef,
-    Limits, NewJob, Operation, QueueName, RequestId, Retry, State, Totals, Version,
+    Action, Add, AddChildren, AddWithConditions, BulkAction, BulkCommand, CHILDREN_MAX, Cancel,
+    Claim, Command, CommandReply, Complete, Conditions, Delay, Fail, Filter, GroupName,
+    JOBS_AT_ONCE, JobChange, JobId, JobState, LeaseRef, Limits, NewJob, Operation, QueueName,
+    RequestId, Retry, SetOwner, State, Totals, Version,
 };
 use took::{Took, timed};
 
@@ -34,6 +36,11 @@ fn main() -> ExitCode {
     );
     let mut holds = true;
     for sharing in [Sharing::None, Sharing::Snapshot] {
+        holds &= batch(jobs.min(CHILDREN_MAX.into()), sharing);
+        holds &= dropped_set(jobs.min(CHILDREN_MAX.into()), sharing);
+        if std::env::args().any(|text| text == "children") {
+            continue;
+        }
         holds &= purge(jobs, sharing);
         holds &= purge_of_shares(jobs / 20, sharing);
         holds &= second_purge(jobs, sharing);
@@ -181,6 +188,45 @@ fn of_a_filter(jobs: u64, sharing: Sharing) -> bool {
     })
 }
 
+/// A batch is cancelled, retried, cancelled again, and removed with its children.
+fn batch(jobs: u64, sharing: Sharing) -> bool {
+    let mut bench = Bench::new();
+    let id = JobId::parse("batch").expect("an id");
+    bench.add_children(&id, &SetOwner::Batch(queue("default")), jobs);
+    bench.lease(jobs / 100, 3_600_000);
+    let cancel = Command::Cancel(Cancel { job: id.clone() });
+    let applies = bench.work_off_all(vec![cancel.clone()], sharing, |_, _| {});
+    assert_eq!(count(&bench.state.totals(), JobState::Cancelled), jobs + 1);
+    let mut holds = applies.report("cancel of a batch", jobs, sharing);
+
+    let retry = bench.operation(Action::RetryJob(id.clone()));
+    tidy_up();
+    let applies = bench.work_off_all(vec![retry], sharing, |_, _| {});
+    assert_eq!(count(&bench.state.totals(), JobState::Pending), jobs);
+    holds &= applies.report("retry of a batch", jobs, sharing);
+
+    bench.apply(vec![cancel]);
+    bench.settle();
+    bench.load.clock += Limits::default().retention_ms;
+    tidy_up();
+    let applies = bench.work_off_all(Vec::new(), sharing, |_, _| {});
+    assert!(bench.state.children(&id).is_none() && bench.state.totals().total == 0);
+    holds & applies.report("removal of a batch", jobs, sharing)
+}
+
+/// A parent completes, which drops its set and cancels the children.
+fn dropped_set(jobs: u64, sharing: Sharing) -> bool {
+    let mut bench = Bench::new();
+    bench.add_all(1, |_, job| job);
+    let holding = bench.lease(1, 3_600_000).remove(0);
+    bench.add_children(&holding.job, &SetOwner::Lease(holding.token), jobs);
+    let complete = Command::Complete(Complete { holding, result: None, then: Vec::new() });
+    tidy_up();
+    let applies = bench.work_off_all(vec![complete], sharing, |_, _| {});
+    assert_eq!(count(&bench.state.totals(), JobState::Cancelled), jobs);
+    applies.report("drop of a child set", jobs, sharing)
+}
+
 /// A state, and what it is fed with.
 struct Bench {
     state: State,
@@ -202,6 +248,23 @@ impl Bench {
             number = batch.end;
             let jobs = batch.map(|number| edit(number, self.load.job())).collect();
             self.apply(vec![Command::Add(Add { jobs })]);
+        }
+    }
+
+    fn add_children(&mut self, parent: &JobId, owner: &SetOwner, jobs: u64) {
+        self.apply(vec![Command::Switch(Version(queue::VERSION))]);
+        let total = u32::try_from(jobs).expect("a set's size");
+        for offset in (0..total).step_by(1000) {
+            let jobs = (offset..total.min(offset + 1000)).map(|_| self.load.job()).collect();
+            self.apply(vec![Command::AddChildren(Box::new(AddChildren {
+                parent: parent.clone(),
+                owner: owner.clone(),
+                name: "items".parse().expect("a name"),
+                total,
+                digest: None,
+                offset,
+                add: AddWithConditions { jobs, conditions: Vec::new(), private: BTreeSet::new() },
+            }))]);
         }
     }
 
@@ -286,7 +349,7 @@ impl Bench {
         sharing: Sharing,
         check: impl Fn(&Totals, u64),
     ) -> Applies {
-        let has_claims = !commands.is_empty();
+        let has_claims = matches!(commands.last(), Some(Command::Claim(_)));
         let image = matches!(sharing, Sharing::Snapshot).then(|| self.state.freeze());
         let mut commands = commands;
         let mut each_took = Vec::new();

@@ -9,8 +9,8 @@ use std::{collections::BTreeSet, convert::Infallible, env, fs, process, time::Du
 
 use mimalloc::MiMalloc;
 use queue::{
-    Add, AddUnique, AddWithConditions, Claim, Command, Complete, Conditions, JobId, LeaseRef,
-    NewJob, OnDuplicate, State, UNIQUE_TAG, Version,
+    Add, AddChildren, AddUnique, AddWithConditions, Claim, Command, Complete, Conditions, JobId,
+    LeaseRef, Limits, NewJob, OnDuplicate, SetOwner, State, UNIQUE_TAG, Version,
 };
 use rustix::time::{ClockId, clock_gettime};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -23,8 +23,18 @@ use load::{Load, granted};
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
-const SHAPES: [&str; 8] =
-    ["plain", "1 tag", "4 tags", "unique", "group", "share", "dependency", "finished"];
+const SHAPES: [&str; 10] = [
+    "plain",
+    "1 tag",
+    "4 tags",
+    "unique",
+    "group",
+    "share",
+    "dependency",
+    "finished",
+    "child",
+    "row",
+];
 const JOBS: u64 = 200_000;
 const BATCH: u32 = 100;
 const QUEUE: &str = "bench-01JFZ0000000000000000000AB";
@@ -73,6 +83,21 @@ impl Fed {
         let commands = (0..BATCH).map(add).collect();
         self.apply(commands);
     }
+
+    /// Claims and completes a hundred jobs.
+    fn work(&mut self, round: u64) {
+        let claim = Claim {
+            worker: format!("bench-{}", round % 16).parse().expect("a name"),
+            queues: vec![QUEUE.parse().expect("a name")],
+            request_id: id(self.load.jobs).parse().expect("an id"),
+            max: BATCH,
+            ..self.load.claim()
+        };
+        let complete =
+            |holding| Command::Complete(Complete { holding, result: None, then: vec![] });
+        let held = self.apply(vec![Command::Claim(claim)]);
+        self.apply(held.into_iter().map(complete).collect());
+    }
 }
 
 /// What each replica does with an entry.
@@ -91,10 +116,18 @@ fn id(number: u64) -> String {
     format!("{time}{:016X}", xxh3_64(&number.to_le_bytes()))
 }
 
-fn add_of(shape: &str, number: u64) -> Command {
-    let id_of = |number| JobId::parse(&id(number)).expect("an id");
+fn id_of(number: u64) -> JobId {
+    JobId::parse(&id(number)).expect("an id")
+}
+
+fn job_of(number: u64) -> NewJob {
     let mut job = NewJob { queue: QUEUE.parse().expect("a name"), ..NewJob::plain(id_of(number)) };
     job.payload.bytes = vec![b'7'; 128].into();
+    job
+}
+
+fn add_of(shape: &str, number: u64) -> Command {
+    let mut job = job_of(number);
     let own = format!("user-{number:07}");
     match shape {
         "1 tag" => job.tags = [("key".into(), own)].into(),
@@ -129,17 +162,32 @@ fn life(jobs: u64) -> State {
     (0..16).for_each(|_| fed.add("plain"));
     for round in 0..jobs / u64::from(BATCH) {
         fed.add("plain");
-        let claim = Claim {
-            worker: format!("bench-{}", round % 16).parse().expect("a name"),
-            queues: vec![QUEUE.parse().expect("a name")],
-            request_id: id(fed.load.jobs).parse().expect("an id"),
-            max: BATCH,
-            ..fed.load.claim()
-        };
-        let complete =
-            |holding| Command::Complete(Complete { holding, result: None, then: vec![] });
-        let held = fed.apply(vec![Command::Claim(claim)]);
-        fed.apply(held.into_iter().map(complete).collect());
+        fed.work(round);
+    }
+    fed.state
+}
+
+/// The children of a batch. If they are removed, only their rows stay, without results.
+fn children(are_removed: bool) -> State {
+    let mut fed = Fed::new();
+    for round in 0..JOBS / u64::from(BATCH) {
+        let offset = u32::try_from(fed.load.jobs).expect("an index");
+        let jobs = (1..=BATCH).map(|it| job_of((offset + it).into())).collect();
+        fed.load.jobs += u64::from(BATCH);
+        fed.apply(vec![Command::AddChildren(Box::new(AddChildren {
+            parent: id_of(0),
+            owner: SetOwner::Batch(QUEUE.parse().expect("a name")),
+            name: "items".parse().expect("a name"),
+            total: queue::CHILDREN_MAX,
+            digest: None,
+            offset,
+            add: AddWithConditions { jobs, conditions: Vec::new(), private: BTreeSet::new() },
+        }))]);
+        if are_removed {
+            fed.work(round);
+            // Jobs and tombstones leave within a few rounds, so that later jobs reuse their memory.
+            fed.load.clock += Limits::default().retention_ms / 2;
+        }
     }
     fed.state
 }
@@ -157,7 +205,11 @@ fn records(state: &State) -> Vec<Vec<u8>> {
 
 fn weigh(shape: &str) {
     let before = resident_bytes();
-    let state = if shape == "finished" { life(JOBS) } else { filled(shape, JOBS) };
+    let state = match shape {
+        "finished" => life(JOBS),
+        "child" | "row" => children(shape == "row"),
+        _ => filled(shape, JOBS),
+    };
     let (bytes, reckoned) = ((resident_bytes() - before) / JOBS, state.weight() / JOBS);
     let snapshot = records(&state).iter().fold(0, |hash, record| xxh3_64_with_seed(record, hash));
     let chain = state.hash();
