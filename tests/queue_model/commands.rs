@@ -4,6 +4,7 @@
 mod audit;
 mod collisions;
 mod conditions;
+mod families;
 mod giving_up;
 mod many;
 mod operations;
@@ -61,6 +62,8 @@ pub(crate) struct Profile {
     pub(crate) resumes: bool,
     /// Whether there are workflows, once the log has version 8.
     pub(crate) has_workflows: bool,
+    /// Whether there are child sets and batches, once the log has version 8.
+    pub(crate) has_children: bool,
 }
 
 impl Profile {
@@ -103,6 +106,7 @@ impl Profile {
             collides: seed % 13 >= 8,
             resumes: seed % 19 < 7,
             has_workflows: (5..11).contains(&(seed % 19)),
+            has_children: seed % 23 < 4,
         }
     }
 }
@@ -135,6 +139,7 @@ pub(crate) struct Generator {
     keyed: Vec<unique::Keyed>,
     recent: collisions::Recent,
     waits: Vec<queue::Wait>,
+    families: families::Families,
 }
 
 impl Generator {
@@ -158,6 +163,7 @@ impl Generator {
             keyed: Vec::new(),
             recent: collisions::Recent::default(),
             waits: Vec::new(),
+            families: families::Families::default(),
         }
     }
 
@@ -171,8 +177,8 @@ impl Generator {
         self.wall = (self.wall + jump + u64::from(self.below(20))).saturating_sub(10);
         let back = if self.below(20) == 0 { u64::from(self.below(500)) } else { 0 };
         let stamp = Stamp { clock: ClockMs(self.clock - back.min(900)), wall: WallMs(self.wall) };
-        let commands =
-            (0..self.below(if self.collides() { 3 } else { 21 })).map(|_| self.command());
+        let most = if self.collides() || self.has_children() { 2 } else { 20 };
+        let commands = (0..self.below(most + 1)).map(|_| self.command());
         let mut commands: Vec<Command> = commands.collect();
         if self.profile.version > 1 {
             self.add_new_ones(&mut commands);
@@ -213,6 +219,9 @@ impl Generator {
             commands.extend(self.announcement(&commands));
             if self.profile.has_workflows {
                 self.add_workflows(&mut commands);
+            }
+            if self.has_children() {
+                self.add_families(&mut commands);
             }
         }
         self.entries += 1;
@@ -264,6 +273,7 @@ impl Generator {
                 if let ClaimedJob::Granted(grant) = claimed {
                     self.holdings.push(LeaseRef { job: grant.job.clone(), token: grant.token });
                     self.recent.note(grant);
+                    self.families.note(grant);
                 }
             }
         }

@@ -499,6 +499,39 @@ fn bytes_of_kept_delays_provisional_queues_and_messages_are_those_of_version_8()
     assert_eq!((all.len(), xxh3_64(&all)), (1_411, 12_363_137_407_960_759_535), "{FORMAT}");
 }
 
+/// A batch with a cancelled child, an unfinished one and a missing one.
+#[test]
+fn bytes_of_child_sets_are_those_of_version_8() {
+    let jobs = vec![job("cancelled"), job("pending")];
+    let commands = vec![
+        Command::Switch(Version(8)),
+        Command::AddChildren(Box::new(queue::AddChildren {
+            parent: id("batch"),
+            owner: queue::SetOwner::Batch(job("batch").queue),
+            name: "items".parse().unwrap(),
+            total: 3,
+            digest: Some("digest".into()),
+            offset: 0,
+            add: AddWithConditions { jobs, conditions: Vec::new(), private: BTreeSet::new() },
+        })),
+        Command::Cancel(Cancel { job: id("cancelled") }),
+    ];
+    let mut state = State::default();
+    let stamp = Stamp { clock: ClockMs(1), wall: WallMs(1_000_000) };
+    for outcome in state.apply(Entry { stamp, commands }).outcomes {
+        outcome.result.expect("every command of the history is in order");
+    }
+    let image = state.freeze();
+    let records =
+        image.records().filter(|it| matches!(it, Record::Family(..) | Record::ChildRow(..)));
+    let encoded: Vec<_> = records.map(|record| options().serialize(&record).unwrap()).collect();
+    assert_eq!(
+        (encoded.len(), xxh3_64(&encoded.concat())),
+        (3, 1_066_399_048_011_077_753),
+        "{FORMAT}"
+    );
+}
+
 /// What the rules make of a long history that follows one version of them.
 fn made_of_a_history(version: u32, has_tokens: bool) -> (usize, u64) {
     let mut chains = Vec::new();
@@ -511,6 +544,7 @@ fn made_of_a_history(version: u32, has_tokens: bool) -> (usize, u64) {
             let entry = generator.entry();
             commands += entry.commands.len();
             generator.learn(&state.apply(entry));
+            generator.learn_sets(&state);
         }
         chains.extend(state.hash().to_le_bytes());
     }
@@ -559,7 +593,7 @@ fn rules_make_of_a_history_what_each_version_made() {
     );
     assert_eq!(
         made_of_a_history(8, true),
-        (153_017, 1_868_666_836_343_614_972),
+        (156_996, 9_651_763_719_254_466_144),
         "version 8: {CHANGED}"
     );
     assert_eq!(

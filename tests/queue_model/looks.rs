@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use queue::{
-    Deadlines, Filter, JobOrTombstone, JobState, JobView, LeaseRef, Order, QueueName, RetryJobs,
-    SaveTarget, SavedView, ShareName, State, StepError, StepFailure, Token, Totals, WaitReason,
-    WallMs, WorkType, WorkerId,
+    ChildrenView, Deadlines, Filter, JobOrTombstone, JobState, JobView, LeaseRef, Order, QueueName,
+    RetryJobs, SaveTarget, SavedView, ShareName, State, StepError, StepFailure, Token, Totals,
+    WaitReason, WallMs, WorkType, WorkerId,
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 
@@ -48,6 +48,9 @@ pub(crate) fn compare_everything(state: &State, model: &Model) -> Result<(), Str
         same("a job", &state.job(&job.new.id), &Some(expected))?;
         if model.version >= 7 {
             compare_saved(state, model, job)?;
+        }
+        if model.version >= 8 {
+            compare_sets(state, model, job)?;
         }
         if !job.new.depends_on.is_empty() {
             let expected = Some(model.dependencies(job));
@@ -103,6 +106,20 @@ fn compare_saved(state: &State, model: &Model, job: &Job) -> Result<(), String> 
         &(id, job.saved_values(), model.wait_views(job), job.waiting_for()),
     )?;
     compare_workflow(&saved, model, job).map_err(|mismatch| format!("{id}: {mismatch}"))
+}
+
+fn compare_sets(state: &State, model: &Model, job: &Job) -> Result<(), String> {
+    let id = &job.new.id;
+    let children = state.children(id);
+    same("whether it is a batch", &children.is_some_and(|it| it.is_batch()), &job.is_batch)?;
+    let sets = children.into_iter().flat_map(ChildrenView::sets).map(|set| {
+        let rows: Vec<_> = set.rows(0..u32::MAX, |_| true).collect();
+        (set.id, set.name, set.digest, set.counts, set.is_read, rows)
+    });
+    let expected = model.sets_of(job).map(|(set, is_read)| {
+        (set.id, &set.name, set.digest.as_deref(), set.counts(), is_read, set.row_views())
+    });
+    same("the child sets", &(id, sets.collect::<Vec<_>>()), &(id, expected.collect()))
 }
 
 fn compare_workflow(saved: &SavedView, model: &Model, job: &Job) -> Result<(), String> {

@@ -7,6 +7,7 @@ mod ages;
 mod audit;
 mod bulk;
 mod changes;
+mod children;
 mod claim;
 mod conditions;
 mod deadlock;
@@ -22,6 +23,7 @@ mod lost_dependencies;
 mod mailbox;
 mod marks;
 mod operations;
+mod pages;
 mod purge;
 mod queues;
 mod rates;
@@ -34,6 +36,7 @@ mod sessions;
 mod share_limits;
 mod shares;
 mod supersede;
+mod sweeps;
 mod time;
 mod tokens;
 mod unique;
@@ -70,6 +73,8 @@ pub(crate) struct Model {
     pub(crate) added: u64,
     /// In add order.
     pub(crate) jobs: Vec<Job>,
+    /// In the order of their first pages.
+    sets: Vec<children::Set>,
     /// In the order of burial.
     pub(crate) graves: Vec<Grave>,
     pub(crate) retention: u64,
@@ -137,6 +142,7 @@ pub(crate) struct Job {
     pub(crate) asked: NewJob,
     /// Whether a token for some queues added it.
     pub(crate) is_local: bool,
+    pub(crate) is_batch: bool,
     /// The last changes of it.
     pub(crate) edits: Vec<queue::Edit>,
     /// Its own, or its queue's when it was added.
@@ -307,6 +313,7 @@ impl Model {
             wall: 0,
             added: 0,
             jobs: Vec::new(),
+            sets: Vec::new(),
             graves: Vec::new(),
             retention: limits.retention_ms,
             former_retentions: Vec::new(),
@@ -437,7 +444,8 @@ impl Model {
             Command::MarkAttempt(holding, mark) => self.mark_attempt(holding, mark),
             Command::Announce(announcement) => Ok(self.announce(announcement)),
             Command::Within(within) => self.within(within),
-            Command::AddChildren(_) | Command::EvictRows(_) => panic!("no run has child sets"),
+            Command::AddChildren(page) => self.add_page(page),
+            Command::EvictRows(set) => Ok(self.evict_rows(*set)),
         }
     }
 
@@ -512,6 +520,9 @@ impl Model {
             self.changes.push(Change::Freed { worker });
         }
         self.review_reservations();
+        if self.jobs[at].phase.is_terminal() != before.is_terminal() {
+            self.follow_family(at);
+        }
     }
 
     /// The same, as a change of its own.
@@ -555,7 +566,7 @@ impl Model {
         if wait == 0 {
             return self.make_ready(at);
         }
-        let wake = Wake::Clock { at: self.promised() + wait, run_at: self.wall + wait };
+        let wake = self.wake_after(wait);
         self.transition(at, |job| {
             job.phase = JobState::Scheduled;
             job.wake = Some(wake);

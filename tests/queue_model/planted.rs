@@ -235,6 +235,37 @@ pub(crate) enum Rule {
     RestartsDropErrors,
     ReadSignalsAreRemembered,
     RestartsClearUnsaved,
+    CancelsPrecedeCallbacks,
+    RetrySweepsHoldWaits,
+    MissingItemsHoldWaits,
+    RowsFollowRetries,
+    PagesSkipAddedItems,
+    LastChildWakes,
+    SweepsEndWaits,
+    AbandonedBatchesFail,
+    IdleSetsIgnoreLimits,
+    CancelsCascade,
+    ExpiriesCascade,
+    CancelsPassFailedChildren,
+    TimeoutsCancelChildren,
+    DeadlinesWin,
+    HandledSetsStay,
+    ReadOutcomesStay,
+    BulkRetriesSkipChildren,
+    ListedSetsReopen,
+    RetriesReachPurgedChildren,
+    ReopenedSetsLoseDeadlines,
+    MovingOutReopensSets,
+    AncestorsKnowQueues,
+    CancelsStayInReach,
+    ChildrenFailInPlace,
+    LateCancelsSpareChildren,
+    FreshBatchesStay,
+    PagesAreProgress,
+    AgeAfterPage,
+    PagesBackOff,
+    AgeAfterPageBackoff,
+    ShortageCutsRowErrors,
 }
 
 const RULES: [Rule; 39] = [
@@ -481,21 +512,73 @@ const RULES_OF_WORKFLOWS: [Rule; 58] = [
     Rule::RestartsClearUnsaved,
 ];
 
+/// The rules that runs with child sets notice, by the bug that ignoring them plants.
+const RULES_OF_CHILDREN: [Rule; 31] = [
+    // An early callback.
+    Rule::CancelsPrecedeCallbacks,
+    Rule::RetrySweepsHoldWaits,
+    Rule::MissingItemsHoldWaits,
+    // A wrong count.
+    Rule::RowsFollowRetries,
+    Rule::PagesSkipAddedItems,
+    // A stuck parent.
+    Rule::LastChildWakes,
+    Rule::SweepsEndWaits,
+    Rule::AbandonedBatchesFail,
+    Rule::IdleSetsIgnoreLimits,
+    // An orphan.
+    Rule::CancelsCascade,
+    Rule::ExpiriesCascade,
+    Rule::CancelsPassFailedChildren,
+    Rule::TimeoutsCancelChildren,
+    // A changed replay.
+    Rule::DeadlinesWin,
+    Rule::HandledSetsStay,
+    Rule::ReadOutcomesStay,
+    Rule::BulkRetriesSkipChildren,
+    // An incomplete retry.
+    Rule::ListedSetsReopen,
+    Rule::RetriesReachPurgedChildren,
+    Rule::ReopenedSetsLoseDeadlines,
+    Rule::MovingOutReopensSets,
+    // Other features.
+    Rule::AncestorsKnowQueues,
+    Rule::CancelsStayInReach,
+    Rule::ChildrenFailInPlace,
+    Rule::LateCancelsSpareChildren,
+    Rule::FreshBatchesStay,
+    Rule::PagesAreProgress,
+    Rule::AgeAfterPage,
+    Rule::PagesBackOff,
+    Rule::AgeAfterPageBackoff,
+    Rule::ShortageCutsRowErrors,
+];
+
 /// Within so many seeds each has to be noticed.
 const SEEDS: u64 = 100;
 
 #[test]
 fn a_rule_that_is_ignored_is_noticed() {
-    let mut missed = [
-        &RULES[..],
-        &RULES_WITH_KEYS,
-        &RULES_OF_GIVING_UP,
-        &RULES_OF_COLLISIONS,
-        &RULES_OF_RESUMING,
-        &RULES_SINCE_8,
-        &RULES_OF_WORKFLOWS,
-    ]
-    .concat();
+    assert_noticed(
+        [
+            &RULES[..],
+            &RULES_WITH_KEYS,
+            &RULES_OF_GIVING_UP,
+            &RULES_OF_COLLISIONS,
+            &RULES_OF_RESUMING,
+            &RULES_SINCE_8,
+            &RULES_OF_WORKFLOWS,
+        ]
+        .concat(),
+    );
+}
+
+#[test]
+fn an_ignored_rule_of_child_sets_is_noticed() {
+    assert_noticed(RULES_OF_CHILDREN.into());
+}
+
+fn assert_noticed(mut missed: Vec<Rule>) {
     missed.retain(|rule| !(5_001..5_001 + SEEDS).any(|seed| is_noticed(seed, *rule)));
     assert!(missed.is_empty(), "nothing shows that {missed:?} are ignored");
 }
@@ -511,6 +594,7 @@ fn is_noticed(seed: u64, rule: Rule) -> bool {
         gives_up,
         resumes,
         has_workflows: RULES_OF_WORKFLOWS.contains(&rule),
+        has_children: RULES_OF_CHILDREN.contains(&rule),
         collides: RULES_OF_COLLISIONS.contains(&rule) || resumes && !seed.is_multiple_of(3),
         marks_from: if gives_up { 80 } else { 0 },
         ..Profile::of(seed)
@@ -523,6 +607,7 @@ fn is_noticed(seed: u64, rule: Rule) -> bool {
             let entry = generator.entry();
             let step = Step { entry, restores: false, counts: false, look: generator.look() };
             generator.learn(&pair.take(&step)?);
+            generator.learn_sets(&pair.state);
         }
         Ok::<_, String>(())
     };

@@ -571,6 +571,83 @@ const WORKFLOWS: &[&str] = &[
     "restart with unsaved outcomes",
 ];
 
+/// The cases of child sets and batches, likewise.
+const CHILDREN: &[&str] = &[
+    // Pages.
+    "page First",
+    "page Duplicate",
+    "empty set",
+    "page of a nested parent",
+    "page overlaps the added items",
+    "page beyond the added items",
+    "replay with other items",
+    "page for a completed batch's tombstone",
+    "purged met by a page",
+    "age from a page",
+    "refused: OtherItems",
+    "refused: NotASet",
+    "refused: BatchEnded",
+    // Full queues.
+    "page cut by a full queue",
+    "page refused by a full queue",
+    "parent overfills a queue",
+    "batch overfills a queue",
+    "retry overfills a queue",
+    "parent backs off from a page",
+    "age from a page's backoff",
+    // The end of a wait.
+    "last child wakes its parent",
+    "last child ends after the deadline",
+    "last child meets a purged parent",
+    "last child meets a failed parent",
+    "retried child takes an outcome back",
+    "batch completed",
+    "batch failed",
+    "batch abandoned",
+    "why: children",
+    "refused: IsSet",
+    "refused: PartlyAdded",
+    // Cancellations.
+    "cancelled parent cancels its children",
+    "expired parent cancels its children",
+    "timeout cancels children",
+    "cancellation ends a child's lease",
+    "cancellation meets a purged child",
+    "cancellation reaches a nested parent",
+    "cancellation passes a failed child",
+    "cancellation ends a retry",
+    // Retries.
+    "listed set reopened",
+    "handled set stays",
+    "retry replaces a cancellation",
+    "retry reaches a child",
+    "retry reaches a nested parent",
+    "retry meets a removed child",
+    "retry skips a child with unsaved outcomes",
+    "operation: refused: ChildCompleted",
+    "operation: refused: ChildRead",
+    "operation: refused: IsBatch",
+    // Drops and evictions.
+    "completion drops a set",
+    "removal drops a set",
+    "restart drops a set",
+    "retry from a step drops a set",
+    "retry from a step keeps a set",
+    "dropped set cancels a child",
+    "child of a dropped set retried",
+    "row evicted",
+    "fresh batch stays though memory is short",
+    // Other features.
+    "child expired",
+    "child moved",
+    "child fails instead of moving",
+    "late cancel spares a child",
+    "parent of an unread set is a dead letter",
+    "parent leaves a dead-letter queue",
+    "foreign job met by a page",
+    "refused: ForeignChildren",
+];
+
 /// What only happens while a number bounds the tombstones.
 const BEFORE_5: &[&str] = &["full"];
 
@@ -580,7 +657,8 @@ const BEFORE_5: &[&str] = &["full"];
 pub(crate) fn assert_has_seen_everything(tally: &Tally, version: u32) {
     if version >= 6 {
         let since_7 = if version >= 7 { [SINCE_7, RESUMING].concat() } else { Vec::new() };
-        let since_8 = if version >= 8 { [SINCE_8, WORKFLOWS].concat() } else { Vec::new() };
+        let since_8 =
+            if version >= 8 { [SINCE_8, WORKFLOWS, CHILDREN].concat() } else { Vec::new() };
         let names = [SINCE_6, UNIQUE_JOBS, SHARE_LIMITS, GIVING_UP, &since_7, &since_8].concat();
         let seen = names.into_iter().map(|name| (name, tally.get(name).copied().unwrap_or(0)));
         let rare: Vec<_> = seen.filter(|(_, seen)| *seen < 20).collect();

@@ -157,6 +157,7 @@ fn generate_and_run(
         steps.push(step.clone());
         let applied = pair.take(&step)?;
         generator.learn(&applied);
+        generator.learn_sets(&pair.state);
         tally::count(tally, &step.entry, &applied);
         let remembers_all = |job: &model::Job| job.attempts.len() == 32;
         if pair.model.jobs.iter().any(remembers_all) {

@@ -107,7 +107,7 @@ impl Model {
     pub(super) fn remove_outdated(&mut self, id: &JobId) {
         if let Some(at) = self.position_of(id).filter(|at| self.is_outdated(&self.jobs[*at])) {
             self.encounter("dead letter replaced");
-            self.jobs.remove(at);
+            self.remove_job(at);
             self.record_lost(id);
             self.drop_deleted_queues_without_jobs();
         }
@@ -333,6 +333,7 @@ impl Model {
             payload_rev: self.stored_as(new),
             asked: self.content(new),
             is_local: self.reach.is_some() || self.adds_local_jobs,
+            is_batch: false,
             edits: Vec::new(),
             lease_default_ms: new.lease_ms.or(settings.default_lease_ms).unwrap_or(30_000),
             max_attempts: too_old_in

@@ -100,6 +100,8 @@ impl Model {
             self.enter_line(at);
         }
         if moves {
+            self.encounter_if(self.set_above(&self.jobs[at]).is_some(), "child moved");
+            self.note_queue_of_child(at);
             self.note_group_of_moved(at, &were_ready);
             self.note_key_met_by(at, "moved beside a job with its key");
             self.note_if_held_back(at, "moved into a closed share");

@@ -42,6 +42,9 @@ impl Model {
         if self.is_depended_on(at) && !self.ignores(Rule::ResultsStay) {
             self.encounter("needed job stays though memory is short");
             self.jobs[at].buried_from = self.clock + retention;
+        } else if self.has_fresh_rows(&self.jobs[at]) {
+            self.encounter("fresh batch stays though memory is short");
+            self.jobs[at].buried_from = self.clock + retention;
         } else {
             self.encounter("job left early");
             self.lay_to_rest(at);

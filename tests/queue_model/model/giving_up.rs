@@ -127,6 +127,11 @@ impl Model {
             self.finish(at, JobState::Failed);
             return true;
         }
+        if self.set_above(job).is_some() && !self.ignores(Rule::ChildrenFailInPlace) {
+            self.encounter("child fails instead of moving");
+            self.finish(at, JobState::Failed);
+            return true;
+        }
         let has_group = job.new.group.is_some();
         self.encounter_all(&[
             (would_fail, "moved instead of failing"),

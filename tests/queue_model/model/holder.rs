@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use queue::{
     AttemptEnd, Backoff, CallEffect, CancelByToken, CommandReply, Complete, Conditions, Fail,
     Heartbeat, HeartbeatItem, HeartbeatItemStatus, HeartbeatResult, JobId, JobState, LeaseRef,
-    Rejection, Release, Retry, SetLease, Token, WallMs, WorkerId,
+    Rejection, Release, Retry, SavedRefusal, SetLease, Token, WallMs, WorkerId,
 };
 
 use super::{
@@ -160,9 +160,9 @@ impl Model {
         };
         self.may_add(&complete.then, conditions, modes)?;
         self.end_attempt(at, AttemptEnd::Completed, None);
+        self.jobs[at].result.clone_from(&complete.result);
         self.finish(at, JobState::Completed);
         self.drop_values(at);
-        self.jobs[at].result.clone_from(&complete.result);
         let then = self.add_all(&complete.then, conditions, modes, &BTreeSet::new());
         // A dead letter that made way for one of them may have stood before it.
         let at = self.position_of(&complete.holding.job).unwrap();
@@ -228,6 +228,10 @@ impl Model {
             && self.follows(Rule::StartPreventsRefund);
         self.encounter_if(is_unstarted && has_started, "unstarted release after a start");
         let (is_unstarted, deadline) = (is_unstarted && !has_started, self.jobs[at].expires_at);
+        let is_wait = self.jobs[at].attempts.last().unwrap().ended_by_wait.is_some();
+        let is_snooze = release.delay_ms > 0 && !is_unstarted && !is_wait;
+        let (backoff_ms, has_children) =
+            self.page_backoff(at).filter(|_| is_snooze).unwrap_or_default();
         self.end_attempt(at, AttemptEnd::Released, reason);
         if is_unstarted && self.follows(Rule::UnstartedJobsExpire) {
             self.jobs[at].expires_at = deadline;
@@ -249,11 +253,14 @@ impl Model {
             self.encounter_if(expiry.is_some(), "expiry stays after a release");
             let inherited =
                 self.jobs[at].not_before.map_or(0, |end| end.saturating_sub(self.promised()));
-            self.schedule(at, release.delay_ms.max(inherited));
+            self.encounter_if(backoff_ms > release.delay_ms, "parent backs off from a page");
+            self.schedule(at, release.delay_ms.max(inherited).max(backoff_ms));
         }
         if is_unstarted {
             self.refund_queue(&self.jobs[at].new.queue.clone(), release.holding.token.0);
             self.refund_share(at, release.holding.token.0);
+        } else if has_children {
+            self.extend_age_since_8(at, Rule::AgeAfterPageBackoff, "age from a page's backoff");
         } else {
             self.extend_age_at_release(at, release.delay_ms);
         }
@@ -287,7 +294,7 @@ impl Model {
             && let Some(at) = self.position_of(id)
             && self.attempt_before_move(&cancel.holding).is_some_and(|it| *it.1 == cancel.queue)
         {
-            if self.jobs[at].is_unfinished() {
+            if self.jobs[at].is_unfinished() && !self.has_foreign_descendants(at) {
                 self.encounter("dead letter cancelled late");
                 self.cancel_job(at);
             }
@@ -299,11 +306,17 @@ impl Model {
         let is_awaited = job.is_some_and(Job::is_unfinished)
             && self.is_awaited(id)
             && !self.ignores(Rule::LateCancelsSpareAwaitedJobs);
+        let is_child = job.is_some_and(|it| it.is_unfinished() && self.set_above(it).is_some())
+            && !self.ignores(Rule::LateCancelsSpareChildren);
         self.encounter_all(&[
+            (had_token && is_there && is_child, "late cancel spares a child"),
             (had_token && !is_there, "late cancel of a job in another queue"),
             (had_token && is_there && job.unwrap().is_unfinished(), "cancelled late"),
         ]);
-        if !had_token || is_awaited || !is_there && !self.ignores(Rule::LateCancelsStayInTheirQueue)
+        if !had_token
+            || is_awaited
+            || is_child
+            || !is_there && !self.ignores(Rule::LateCancelsStayInTheirQueue)
         {
             return Err(Rejection::JobNotFound { job: id.clone() });
         }
@@ -320,11 +333,15 @@ impl Model {
         if state.is_terminal() {
             return Err(Rejection::WrongState { job: id.clone(), state });
         }
-        self.cancel_job(self.position_of(id).unwrap());
+        let at = self.position_of(id).unwrap();
+        if self.has_foreign_descendants(at) && !self.ignores(Rule::CancelsStayInReach) {
+            return self.refuse(at, SavedRefusal::ForeignChildren);
+        }
+        self.cancel_job(at);
         Ok(CommandReply::Cancelled(CallEffect::First))
     }
 
-    fn cancel_job(&mut self, at: usize) {
+    pub(super) fn cancel_job(&mut self, at: usize) {
         if self.jobs[at].is_leased() {
             self.end_attempt(at, AttemptEnd::Cancelled, None);
         }

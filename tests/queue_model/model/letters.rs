@@ -69,8 +69,13 @@ impl Model {
         true
     }
 
+    pub(super) fn remove_job(&mut self, at: usize) -> Job {
+        self.drop_sets(at, "removal drops a set", |_| true);
+        self.jobs.remove(at)
+    }
+
     pub(super) fn lay_to_rest(&mut self, at: usize) {
-        let job = self.jobs.remove(at);
+        let job = self.remove_job(at);
         let leaves_early = self.version >= 5 && self.retained_until(&job) > self.clock;
         let mut until = self.clock + self.tombstone_after(self.retention_of(&job));
         if self.version >= 5 && !self.ignores(Rule::IdsStay) {

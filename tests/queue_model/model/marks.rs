@@ -99,6 +99,7 @@ impl Model {
             self.jobs[at].edits = edits;
         }
         self.restart_age(at, "age from the move of a dead letter");
+        self.reopen_sets(at);
     }
 
     /// Makes a user's change that is allowed. A move acts on an unfinished dead letter like a retry.
@@ -131,6 +132,10 @@ impl Model {
             self.restart_age(at, "age from a move");
         } else if change.delay.is_some() && self.follows(Rule::AgeAfterChangedDelay) {
             self.restart_age(at, "age from a changed delay");
+        }
+        if restarts && !self.ignores(Rule::MovingOutReopensSets) {
+            self.encounter_if(!self.sets_at(at).is_empty(), "parent leaves a dead-letter queue");
+            self.reopen_sets(at);
         }
     }
 

@@ -4,7 +4,7 @@ use queue::{
     CallEffect, CommandReply, Dependencies, JobId, JobState, Rejection, RetryJobs, SavedRefusal,
 };
 
-use super::{Job, Marks, Model, Rule, invalid, leased, saved::Item};
+use super::{Job, Marks, Model, Rule, invalid, leased, saved::Item, waits::FOREVER_MS};
 
 impl Model {
     pub(super) fn retry_job(
@@ -34,6 +34,8 @@ impl Model {
             self.encounter("retried job stops waiting");
         } else if job.is_unfinished() {
             return Err(Rejection::WrongState { job: id.clone(), state });
+        } else if let Some(reason) = self.family_refusal(job) {
+            return self.refuse(at, reason);
         } else {
             self.existing(&job.new.queue)?;
             if dependencies == Dependencies::Await
@@ -81,6 +83,9 @@ impl Model {
                 continue;
             }
             if job.is_unsaved && self.follows_8(Rule::BulkRetriesSkipUnsaved) {
+                continue;
+            }
+            if self.family_refusal(job).is_some() && !self.ignores(Rule::BulkRetriesSkipChildren) {
                 continue;
             }
             if self.follows(Rule::BulkRetriesSkip) && self.gone_dependency(job).is_some() {
@@ -152,6 +157,11 @@ impl Model {
             None => (JobState::Pending, ""),
         };
         self.encounter_if(wake.is_some(), what);
+        let (phase, wake) = if self.jobs[at].is_batch {
+            (JobState::Scheduled, Some(self.wake_after(FOREVER_MS)))
+        } else {
+            (phase, wake)
+        };
         self.transition(at, |job| {
             job.is_patient = is_patient;
             job.stays = false;
@@ -164,5 +174,6 @@ impl Model {
         self.restart_age(at, "age from a retry");
         self.note_key_met_by(at, "put back beside a job with its key");
         self.note_if_held_back(at, "put back into a closed share");
+        self.reopen_sets(at);
     }
 }

@@ -296,6 +296,9 @@ impl Model {
             self.check_retry(id, dependencies)?
         };
         let job = &self.jobs[at];
+        if job.is_batch {
+            return self.refuse(at, SavedRefusal::IsBatch);
+        }
         let named = job.saved.iter().position(|item| item.name() == from);
         let kept = if from.is_some() {
             let may_be_unsaved = job.is_unsaved && self.follows_8(Rule::RetriesNameUnsavedSteps);
@@ -335,6 +338,7 @@ impl Model {
             };
             self.jobs[at].saved.push(item);
         }
+        self.forget_sets(at);
         if moves_back {
             self.move_back(id, None)?;
             return Ok(CommandReply::Retried { once: CallEffect::First, jobs: vec![id.clone()] });

@@ -67,9 +67,11 @@ impl Model {
     /// One step of what a command or an earlier step began.
     pub(super) fn one_thing_begun(&mut self) -> bool {
         self.end_one_session()
+            || !self.ignores(Rule::CancelsPrecedeCallbacks) && self.sweep_one_row(true)
             || self.settle_one_dependent()
             || self.clear_one_purged()
             || self.update_one_share()
+            || self.sweep_one_row(false)
     }
 
     /// What was promised for a time runs on this clock.
@@ -152,6 +154,7 @@ impl Model {
         match due {
             Due::Expires => self.expire(at),
             Due::LosesLease => self.lose(at, AttemptEnd::Expired),
+            Due::Wakes if self.jobs[at].is_batch => self.abandon_batch(at),
             Due::Wakes if self.ends_as_superseded(at) => self.finish(at, JobState::Cancelled),
             Due::Wakes => self.make_ready(at),
         }
@@ -328,6 +331,7 @@ impl Model {
             || self.next_of_sessions_over().is_some()
             || self.dependent().is_some()
             || !self.rate_changes.is_empty()
+            || self.sets.iter().any(|set| set.sweep.is_some())
             || self.jobs.iter().any(|job| job.purge.is_some())
             || (self.graves_left() && (has_passed(burial) || self.next_letter_to_go().is_some()));
         let by_clock =

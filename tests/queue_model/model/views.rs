@@ -57,7 +57,7 @@ impl Model {
             })
     }
 
-    fn error_of(&self, job: &Job) -> Option<Arc<str>> {
+    pub(super) fn error_of(&self, job: &Job) -> Option<Arc<str>> {
         let is_superseded = job.marks.is_superseded && job.state_seen() == JobState::Cancelled;
         let superseded =
             is_superseded.then_some("superseded by a newer job with the same unique key");

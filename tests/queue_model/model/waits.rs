@@ -14,6 +14,8 @@ use super::{
 };
 
 const YEAR_MS: u64 = 365 * 86_400_000;
+/// The longest timeout, which stands for none.
+pub(super) const FOREVER_MS: u64 = 100 * YEAR_MS;
 
 /// A wait, or a signal that came before its wait.
 #[derive(Clone)]
@@ -24,6 +26,8 @@ pub(super) struct WaitItem {
     pub(super) signalled_at: WallMs,
     pub(super) key: Option<Key>,
     pub(super) receive: Option<Receive>,
+    /// Whether its child set has ended in time.
+    pub(super) has_outcome: bool,
     pub(super) deadline: Option<u64>,
     pub(super) released: Option<Token>,
     pub(super) is_read: bool,
@@ -31,6 +35,10 @@ pub(super) struct WaitItem {
 }
 
 impl WaitItem {
+    fn is_signalled(&self) -> bool {
+        self.signal.is_some() || self.has_outcome
+    }
+
     pub(super) fn topics(&self) -> &[StepName] {
         self.receive.as_ref().map_or(&[], |receive| &receive.topics)
     }
@@ -58,6 +66,7 @@ impl Job {
             signalled_at: WallMs(0),
             key: None,
             receive: None,
+            has_outcome: false,
             deadline: None,
             released: None,
             is_read: false,
@@ -72,16 +81,16 @@ impl Job {
 }
 
 impl Model {
-    fn status_of(&self, wait: &WaitItem) -> WaitStatus {
-        match (&wait.signal, wait.deadline) {
-            (Some(_), _) => WaitStatus::Signalled,
-            (None, Some(deadline)) if deadline <= self.promised() => WaitStatus::TimedOut,
+    pub(super) fn status_of(&self, wait: &WaitItem) -> WaitStatus {
+        match wait.deadline {
+            _ if wait.is_signalled() => WaitStatus::Signalled,
+            Some(deadline) if deadline <= self.promised() => WaitStatus::TimedOut,
             _ => WaitStatus::Waiting,
         }
     }
 
     /// Stores a wait in its place, or after everything else.
-    fn store_wait(&mut self, at: usize, wait: WaitItem, goes_last: bool) {
+    pub(super) fn store_wait(&mut self, at: usize, wait: WaitItem, goes_last: bool) {
         let is_it = |item: &Item| item.is_wait(&wait.name);
         self.jobs[at].saved.retain(|item| !(goes_last && is_it(item)));
         match self.jobs[at].saved.iter().position(is_it) {
@@ -107,6 +116,7 @@ impl Model {
         let at = self.held_now(holding)?;
         let (mut wait, now) = (self.jobs[at].wait_named(name), self.promised());
         let receive = workflow.filter(|it| !it.topics.is_empty());
+        let set = self.check_wait_for_set(at, name, receive.is_some())?;
         if wait.is_read || self.is_read_only(at) {
             let status = self.status_of(&wait);
             if status == WaitStatus::Waiting || !wait.is_read && receive.is_some() {
@@ -121,8 +131,7 @@ impl Model {
         }
         let is_first = wait.deadline.is_none() || self.ignores(Rule::FirstWaitFixesDeadline);
         if is_first {
-            (wait.deadline, wait.is_sleep) =
-                (Some(now + timeout_ms.min(&(100 * YEAR_MS))), *is_sleep);
+            (wait.deadline, wait.is_sleep) = (Some(now + timeout_ms.min(&FOREVER_MS)), *is_sleep);
         }
         match receive {
             Some(call) => self.receive(at, &mut wait, call)?,
@@ -139,6 +148,11 @@ impl Model {
             wait,
             is_first || is_outcome && self.follows_8(Rule::WaitsAreOrderedByEnd),
         );
+        if let Some(set) = set.filter(|_| !self.ignores(Rule::TimeoutsCancelChildren))
+            && status == WaitStatus::TimedOut
+        {
+            self.cancel_set(set, "timeout cancels children");
+        }
         if is_outcome && self.follows_8(Rule::WaitsAreProgress) {
             self.count_outcome(at);
         }
@@ -192,10 +206,13 @@ impl Model {
         let Some(at) = self.position_of(id) else { return too_late };
         let job = &self.jobs[at];
         let wait = job.wait_named(name);
+        if self.set_named(job, name).is_some() {
+            return self.refuse(at, SavedRefusal::IsSet);
+        }
         if wait.receive.is_some() && self.follows_8(Rule::ReceivesRefuseSignals) {
             return self.refuse(at, SavedRefusal::IsReceive);
         }
-        if wait.signal.is_some() && self.follows(Rule::FirstSignalStays) {
+        if wait.is_signalled() && self.follows(Rule::FirstSignalStays) {
             return self.refuse(at, SavedRefusal::OtherValue);
         }
         if state.is_terminal()
@@ -208,7 +225,7 @@ impl Model {
         }
         self.check_signal_limits(at, usize::from(wait.deadline.is_none()), value)?;
         let wakes = job.waiting_for() == Some(name) && self.follows(Rule::SignalsWake);
-        let has_unread = job.waits().any(|it| it.signal.is_some() && !it.is_read);
+        let has_unread = job.waits().any(|it| it.is_signalled() && !it.is_read);
         if self.is_short
             && has_unread
             && wait.deadline.is_none()
@@ -259,7 +276,7 @@ impl Model {
             until: self.timeout_of(wait).filter(|_| self.status_of(wait) == WaitStatus::Waiting),
             is_sleep: wait.is_sleep,
             is_read: wait.is_read,
-            children: None,
+            children: self.set_named(job, &wait.name).map(|set| self.sets[set].counts()),
         });
         let mut views: Vec<_> = views.collect();
         views.sort_by_key(|view| view.name);

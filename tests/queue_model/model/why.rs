@@ -16,7 +16,11 @@ impl Model {
             let (worker, since) = (attempt.claim.worker.clone(), WallMs(attempt.claimed_at));
             return vec![WaitReason::Leased { worker, since }];
         }
-        let mut obstacles: Vec<_> = self.obstacle_of_wait(job).into_iter().collect();
+        let wait = self.obstacle_of_set(at).or_else(|| self.obstacle_of_wait(job));
+        let mut obstacles: Vec<_> = wait.into_iter().collect();
+        if job.is_batch {
+            return obstacles;
+        }
         obstacles.extend(self.obstacles_of_queue(at));
         obstacles.extend(self.obstacles_of_share(at));
         if obstacles.is_empty() && self.is_ready(at) {
@@ -28,6 +32,7 @@ impl Model {
                 WaitReason::ShareRate { .. } => self.encounter("why: share_rate"),
                 WaitReason::SharePaused { .. } => self.encounter("why: share_paused"),
                 WaitReason::Signal { .. } => self.encounter("why: signal"),
+                WaitReason::Children { .. } => self.encounter("why: children"),
                 _ => {}
             }
         }

@@ -193,6 +193,7 @@ impl Model {
                     let is_listed = lists_all || names.contains(&error.failure.name);
                     error.listed_by = is_listed.then_some(holding.token.0);
                 }
+                self.list_sets(at, holding.token.0, names);
             }
         }
         reply
@@ -231,6 +232,7 @@ impl Model {
             Some((SaveTarget::Checkpoint(last), ..)) => last + 1,
             _ => 1,
         };
+        self.drop_sets_at_restart(at);
         let mut read_signals = Vec::new();
         for item in std::mem::take(&mut self.jobs[at].saved) {
             match item {
