@@ -5,14 +5,16 @@ use std::{
     sync::Arc,
 };
 
+use bytes::Bytes;
 use queue::{
     Delay, Grant, JobId, JobState, MAX_ATTEMPTS_DEFAULT, OnDependencyFailure, OnDuplicate, Token,
+    WaitStatus,
 };
 
 use crate::{
     calls::{AddCall, serial_of},
     features::{Feature, Pair},
-    history::{Queue, Setting},
+    history::{Items, Queue, Setting},
 };
 
 /// The invariants of `docs/guarantees.md` that the state machine can show alone.
@@ -42,6 +44,20 @@ pub(crate) enum Invariant {
     MessagesAreReadOnce,
     /// A job that has acted on unsaved outcomes fails in place instead of running again.
     UnsavedWorkFails,
+    /// S33: a parent or a batch waits no longer than its children run.
+    ParentsWake,
+    /// S33: no parent goes on, and no batch ends, before its last child or its timeout.
+    CallbacksComeLast,
+    /// S33: each item becomes one child, and the rows and counts are those of the children.
+    CountsAreExact,
+    /// S33: an outcome that a parent has read changes only at a retry that forgets it.
+    OutcomesReplay,
+    /// S33: no descendant runs on after a cancellation or a timeout, and no child after its set was dropped.
+    NoOrphans,
+    /// S33: a parent's retry retries the unsuccessful children that it hasn't handled.
+    RetriesReachChildren,
+    /// S33: sets leave like saved values, and nothing of them outlasts the jobs.
+    SetsLeave,
 }
 
 /// The earliest time at which the work of an add may expire.
@@ -76,6 +92,56 @@ pub(crate) enum Fact {
     Advanced,
     /// Its worker has restarted it.
     Restarted,
+    /// It has acted on outcomes that aren't saved.
+    Unsaved,
+    /// It was released while a set lacked children, which may lengthen its delay and its age.
+    BackedOff,
+    Batch,
+}
+
+/// A child set whose first page was acknowledged.
+#[derive(Debug)]
+pub(crate) struct ChildSet {
+    pub(crate) name: &'static str,
+    pub(crate) items: Items,
+    /// The added children; `None` for an evicted row.
+    pub(crate) children: Vec<Option<usize>>,
+    pub(crate) timeout_at: Option<u64>,
+    /// What the parent has read, with the final states of the children at that time.
+    pub(crate) outcome: Option<(WaitStatus, Vec<Option<JobState>>)>,
+    /// What the next read must show of the children.
+    pub(crate) cascade: Option<Cascade>,
+    pub(crate) is_awaited: bool,
+    /// Whether the parent has listed it in `forget`.
+    pub(crate) is_unhandled: bool,
+    pub(crate) is_dropped: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Cascade {
+    Cancel,
+    Retry,
+    Drop,
+}
+
+impl ChildSet {
+    pub(crate) fn new(name: &'static str, items: Items) -> Self {
+        Self {
+            name,
+            items,
+            children: vec![],
+            timeout_at: None,
+            outcome: None,
+            cascade: None,
+            is_awaited: false,
+            is_unhandled: false,
+            is_dropped: false,
+        }
+    }
+
+    pub(crate) fn is_whole(&self) -> bool {
+        self.children.len() == self.items.total as usize
+    }
 }
 
 /// An acknowledged step, error, checkpoint, wait or signal.
@@ -143,6 +209,10 @@ pub(crate) struct Job {
     pub(crate) saved: Vec<Saved>,
     pub(crate) messages: Vec<SentMessage>,
     pub(crate) waiting_for: Option<&'static str>,
+    /// Including the dropped ones.
+    pub(crate) sets: Vec<ChildSet>,
+    /// Its parent, and its set there.
+    pub(crate) child_of: Option<(usize, usize)>,
     /// The last call that may have extended its deadline.
     extended_at: u64,
     serial: usize,
@@ -170,7 +240,27 @@ impl Job {
         matches!(self.state, JobState::Claimed | JobState::Running)
     }
 
-    fn has_failed(&self) -> bool {
+    /// What its worker returns.
+    pub(crate) fn result(&self) -> Bytes {
+        serial_of(&self.add.job.payload).to_string().into()
+    }
+
+    pub(crate) fn set_named(&self, name: &str) -> Option<usize> {
+        self.sets.iter().position(|set| set.name == name && !set.is_dropped)
+    }
+
+    /// Notes that the job begins anew, and hasn't acted on its unread and unhandled sets.
+    fn reopen_sets(&mut self) {
+        let is_batch = self.is(Fact::Batch);
+        for set in self.sets.iter_mut().filter(|set| !set.is_dropped) {
+            if std::mem::take(&mut set.is_unhandled) || set.outcome.is_none() {
+                (set.outcome, set.timeout_at, set.is_awaited) = (None, None, is_batch);
+                set.cascade = self.source.is_none().then_some(Cascade::Retry);
+            }
+        }
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
         self.source.is_some() || self.state.is_terminal() && self.state != JobState::Completed
     }
 
@@ -203,12 +293,14 @@ impl Job {
 
     /// Notes a retry, or a move out of the dead-letter queue.
     pub(crate) fn restart(&mut self, now: u64) {
-        self.facts.retain(|it| ![Fact::Final, Fact::Replaced, Fact::Refused].contains(it));
+        self.facts
+            .retain(|it| ![Fact::Final, Fact::Replaced, Fact::Refused, Fact::Unsaved].contains(it));
         self.facts.insert(Fact::Requeued);
         self.saved.retain(|it| it.retention != Retention::UnhandledError);
         self.source.take_if(|_| self.queue != Queue::Dead);
         (self.attempts, self.not_before, self.unstarted) = (0, 0, vec![self.deadline()]);
         self.make_due(now, now);
+        self.reopen_sets();
     }
 }
 
@@ -340,6 +432,8 @@ impl Expectations {
                 saved: vec![],
                 messages: vec![],
                 waiting_for: None,
+                sets: vec![],
+                child_of: None,
                 extended_at: now,
                 serial,
                 is_replacement: false,
@@ -466,7 +560,11 @@ impl Expectations {
         let job = &self.jobs[position];
         let has_attempt = match job.limit {
             Some(limit) => job.attempts <= limit,
-            None => job.is(Fact::Ageless) || self.now <= job.extended_at + LIFETIME_MAX_MS,
+            None => {
+                job.is(Fact::Ageless)
+                    || job.is(Fact::BackedOff)
+                    || self.now <= job.extended_at + LIFETIME_MAX_MS
+            }
         };
         let holds = has_attempt && grant.attempt == job.attempts;
         self.require_of(
@@ -541,7 +639,10 @@ impl Expectations {
         let has_ended = has_moved || state.is_terminal() && state != job.state;
         let is_retried =
             was_leased && matches!(state, JobState::Pending | JobState::Scheduled) && !has_moved;
-        if has_ended && job.source.is_none() {
+        if job.is(Fact::Batch) && matches!(state, JobState::Completed | JobState::Failed) {
+            // `check_parent` decides whether its children justify that.
+            job.facts.extend((state == JobState::Completed).then_some(Fact::Succeeded));
+        } else if has_ended && job.source.is_none() {
             self.check_end(position, if has_moved { JobState::Failed } else { state }, was_leased);
         } else if is_retried
             && job.source.is_none()
@@ -562,8 +663,16 @@ impl Expectations {
             job.source = Some(job.queue);
             job.saved.retain(|it| it.retention != Retention::UnhandledError);
             job.effects.insert(Feature::DeadLetters);
+            job.reopen_sets();
         }
         (job.queue, job.state) = (queue, state);
+        let holds = !has_moved || job.child_of.is_none();
+        self.require_of(
+            position,
+            Invariant::ParentsWake,
+            holds,
+            "left its parent as a dead letter",
+        );
     }
 
     fn check_end(&mut self, position: usize, state: JobState, was_leased: bool) {
@@ -651,7 +760,7 @@ impl Expectations {
         }
     }
 
-    /// The pairs of features that took effect on one job, or on two that a dependency, key, group or share links.
+    /// The pairs of features that took effect on one job, or on two that a dependency, set, key, group or share links.
     pub(crate) fn pairs(&self) -> BTreeSet<Pair> {
         let mut pairs = BTreeSet::new();
         for (position, job) in self.jobs.iter().enumerate() {
@@ -661,6 +770,7 @@ impl Expectations {
                 };
                 let is_linked = earlier == position
                     || job.parents.contains(&earlier)
+                    || other.sets.iter().any(|set| set.children.contains(&Some(position)))
                     || both(AddCall::has_key)
                     || both(|add| add.job.group.is_some())
                     || both(|add| add.conditions.share.is_some());

@@ -46,7 +46,8 @@ features!(
     StepErrors,
     Messages,
     Restarts,
-    Retention
+    Retention,
+    Children
 );
 
 pub(crate) type Pair = (Feature, Feature);
@@ -92,11 +93,15 @@ pub(crate) fn of_command(command: &Command) -> Vec<Feature> {
         Command::Restart(_) => vec![Feature::Restarts],
         Command::Wait(_) | Command::Signal(_) | Command::SignalWith { .. } => vec![Feature::Waits],
         Command::Fire(_) => vec![Feature::Schedules],
-        Command::MakeRoom(_) | Command::SetShortage(_) => vec![Feature::Shortage],
+        Command::MakeRoom(_) | Command::SetShortage(_) | Command::EvictRows(_) => {
+            vec![Feature::Shortage]
+        }
         Command::Within(within) => and(Feature::Tokens, of_command(&within.command)),
         Command::Operate(operation) => of_action(&operation.action),
-        Command::AddChildren(page) => of_jobs(&page.add.jobs, &page.add.conditions),
-        Command::Switch(_) | Command::TakeOver(_) | Command::EvictRows(_) => vec![],
+        Command::AddChildren(it) => {
+            and(Feature::Children, of_jobs(&it.add.jobs, &it.add.conditions))
+        }
+        Command::Switch(_) | Command::TakeOver(_) => vec![],
     }
 }
 

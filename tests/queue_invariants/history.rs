@@ -50,7 +50,16 @@ pub(crate) enum Step {
     Send(usize, &'static str),
     /// Restarts the job of one of the current leases.
     Restart(usize),
+    /// Adds a set of children under one of the current leases, and waits for it with this name and timeout.
+    Gather(usize, &'static str, Items, u64, AfterChildren),
+    StartBatch(Items),
+    /// Repeats the add of each batch that lacks items.
+    ContinueBatches,
+    /// Evicts the completed rows of the newest set.
+    EvictRows,
     OnJob(usize, JobAction),
+    /// The same for one of the parents and batches, or for one of the children.
+    OnMember(Member, usize, JobAction),
     Purge(Queue),
     PauseShare(Queue, u64),
     Shortage(bool),
@@ -140,6 +149,32 @@ pub(crate) enum AfterError {
     LoseHandler(End),
 }
 
+/// The children of a set. A replay sends those of the first run.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Items {
+    pub(crate) total: u32,
+    pub(crate) queue: Queue,
+    pub(crate) options: Vec<JobOption>,
+    /// Whether their adder stops after the first page.
+    pub(crate) crashes: bool,
+}
+
+/// What a workflow does about a timeout or unsuccessful children.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum AfterChildren {
+    Handle,
+    /// Fails the job, and lists the set in `forget`.
+    Raise,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Member {
+    Parent,
+    Child,
+}
+
+pub(crate) const BATCH_SET: &str = "items";
+const SET_NAMES: [&str; 3] = ["frames", "frames", "pages"];
 /// The only topic that jobs receive.
 pub(crate) const TOPIC: &str = "chat";
 pub(crate) const RECEIVE_NAMES: [&str; 3] = ["question", "reply", "thanks"];
@@ -176,7 +211,7 @@ pub(crate) fn generate(seed: u64, pair: Pair) -> Vec<Step> {
             11 => random.pick(&[Step::Repeat(0), Step::Repeat(position), Step::Restore]),
             _ => {
                 let feature = random.pick(&features);
-                let Some(step) = random.step(feature) else { continue };
+                let Some(step) = random.step(feature, &features) else { continue };
                 step
             }
         };
@@ -322,6 +357,7 @@ impl Generator {
             | Feature::Messages
             | Feature::Restarts
             | Feature::Retention
+            | Feature::Children
             | Feature::Shortage => return vec![],
         }]
     }
@@ -370,7 +406,35 @@ impl Generator {
         ]
     }
 
-    fn step(&mut self, feature: Feature) -> Option<Step> {
+    /// Children get the options of the history's features, as far as children may have them.
+    fn children(&mut self, position: usize, ms: u64, features: &[Feature]) -> Vec<Step> {
+        use JobAction::{Cancel, Discard, Retry, RetryFrom};
+        let mut options: Vec<_> = features.iter().flat_map(|it| self.options(*it)).collect();
+        options.retain(|it| {
+            !matches!(it, JobOption::Group | JobOption::Unique(_) | JobOption::BySchedule)
+        });
+        let (total, crashes) = (self.pick(&[0, 1, 1, 1, 2, 2, 3]), self.0.random_ratio(1, 3));
+        let items = Items { total, queue: self.queue(), options, crashes };
+        let (name, timeout_ms) = (self.pick(&SET_NAMES), self.pick(&[0, ms, 3_600_000, 3_600_000]));
+        let gather = |after| Step::Gather(position, name, items.clone(), timeout_ms, after);
+        let from = RetryFrom(self.pick(&[None, Some(name)]));
+        vec![
+            gather(AfterChildren::Handle),
+            gather(AfterChildren::Raise),
+            gather(AfterChildren::Raise),
+            self.pick(&[
+                Step::StartBatch(items.clone()),
+                Step::StartBatch(items.clone()),
+                Step::ContinueBatches,
+            ]),
+            Step::OnMember(Member::Parent, position, Retry),
+            Step::OnMember(Member::Parent, position, self.pick(&[Cancel, Cancel, Discard, from])),
+            Step::OnMember(Member::Child, position, self.pick(&[Cancel, Retry, Retry])),
+        ]
+    }
+
+    /// A step of one of the history's features.
+    fn step(&mut self, feature: Feature, features: &[Feature]) -> Option<Step> {
         let (queue, position, ms, counts) =
             (self.queue(), self.position(), self.ms(), self.0.random());
         let set = |setting| Step::Set(queue, setting);
@@ -436,6 +500,10 @@ impl Generator {
             Feature::Restarts => vec![Step::Restart(position)],
             Feature::Retention => {
                 vec![Step::Retention(self.pick(&[1, 1, 4]), self.0.random_ratio(1, 3))]
+            }
+            Feature::Children => self.children(position, ms, features),
+            Feature::Shortage if features.contains(&Feature::Children) && counts => {
+                vec![Step::EvictRows]
             }
             Feature::Needs => vec![Step::RunWithoutGpu(queue)],
             Feature::Shortage => vec![Step::Shortage(self.0.random_ratio(3, 4))],

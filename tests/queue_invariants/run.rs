@@ -1,5 +1,6 @@
 //! Plays a history against the state machine, and reports each response and read to the expectations.
 
+mod children;
 mod resuming;
 mod scenarios;
 mod workflows;
@@ -42,6 +43,9 @@ pub(crate) fn run(version: u32, steps: &[Step]) -> Report {
     }
     run.signal_all();
     run.drain();
+    if run.sent.contains(&Feature::Children) {
+        run.check_leaks();
+    }
     run.read_queues();
     let mut pairs = run.users.pairs();
     pairs.retain(|(one, other)| run.sent.contains(one) && run.sent.contains(other));
@@ -115,6 +119,13 @@ impl Run {
             Step::Restart(position) => self.restart(position),
             Step::Delete(position) => self.delete(position),
             Step::OnJob(position, action) => self.on_job(position, action),
+            Step::OnMember(member, position, action) => self.on_member(member, position, action),
+            Step::Gather(position, name, ref items, ms, after) => {
+                self.gather(position, name, items, ms, after);
+            }
+            Step::StartBatch(ref items) => self.start_batch(items),
+            Step::ContinueBatches => self.continue_batches(),
+            Step::EvictRows => self.evict_rows(),
             Step::Purge(queue) => {
                 assert!(self.operate(Action::PurgeQueue(queue.name())));
                 for job in self
@@ -218,9 +229,11 @@ impl Run {
     /// Reads every job.
     fn read(&mut self) {
         for position in 0..self.users.jobs.len() {
+            let id = &self.users.jobs[position].add.job.id;
+            let Some(outline) = self.state.outline(id) else { continue };
+            let why = self.state.why(id);
+            self.follow_family(position, outline.state, why.is_some());
             let job = &mut self.users.jobs[position];
-            let Some(outline) = self.state.outline(&job.add.job.id) else { continue };
-            let why = self.state.why(&outline.id);
             job.effects.extend(why.iter().flat_map(|why| &why.obstacles).filter_map(|reason| {
                 match reason {
                     WaitReason::Delayed { .. } if job.due_at > self.users.now => {
@@ -256,6 +269,9 @@ impl Run {
             if why.is_some() {
                 self.read_saved(position);
             }
+        }
+        if self.sent.contains(&Feature::Children) {
+            self.read_sets();
         }
     }
 
@@ -380,6 +396,9 @@ impl Run {
         };
         let release = |delay_ms| Command::Release(Release { holding: holding.clone(), delay_ms });
         job.unstarted.retain(|_| end == End::Unstarted);
+        let is_snooze = matches!(end, End::Snooze(1..) | End::RetryAfter { counts: false, .. });
+        let lacks_children = job.sets.iter().any(|set| !set.is_dropped && !set.is_whole());
+        job.facts.extend((is_snooze && lacks_children).then_some(Fact::BackedOff));
         job.attempts -= u32::from(matches!(
             end,
             End::Snooze(_) | End::Unstarted | End::RetryAfter { counts: false, .. }
@@ -391,7 +410,8 @@ impl Run {
                         .into_iter()
                         .chain((queue != Queue::Dead).then_some(Fact::Succeeded)),
                 );
-                vec![Command::Complete(Complete { holding, result: None, then: vec![] })]
+                let result = job.child_of.map(|_| job.result());
+                vec![Command::Complete(Complete { holding, result, then: vec![] })]
             }
             End::Fail => vec![fail(Retry::Backoff)],
             End::FailForGood => {
@@ -452,6 +472,7 @@ impl Run {
         job.effects.extend(is_cancelled.then_some(Feature::Sqs));
         if is_cancelled
             || !(has_dependents
+                || job.child_of.is_some()
                 || is_forgotten
                 || job.is(Fact::Requeued)
                 || job.state.is_terminal())
@@ -606,7 +627,10 @@ impl Run {
 
     fn drain(&mut self) {
         let mut active_at = self.users.now;
-        while self.users.now < active_at + 5000
+        // A batch whose adder has crashed fails after the default retention. A parent backs off for half the time since its page.
+        let for_sets = self.sent.contains(&Feature::Children).then_some(active_at / 2);
+        let idle_ms = 5000 + for_sets.map_or(0, |ms| ms.max(2 * REPEAT_MS));
+        while self.users.now < active_at + idle_ms
             && self.users.jobs.iter().any(|job| !job.state.is_terminal())
         {
             let before = self.deliveries.len();

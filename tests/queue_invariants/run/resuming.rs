@@ -28,6 +28,7 @@ impl Job {
 
     /// Notes a retry that forgets. After unsaved outcomes, the name may be that of an unsaved step.
     pub(super) fn forget_from(&mut self, name: Option<&str>) {
+        self.sets.iter_mut().for_each(|set| set.is_unhandled = false);
         let mut is_forgotten = name.is_none();
         self.saved.retain(|it| {
             is_forgotten |= Some(it.name) == name && it.name != CHECKPOINT;

@@ -15,21 +15,21 @@ use crate::{
 
 impl Job {
     /// Notes a new outcome. The job's attempts and age count from it.
-    fn advance(&mut self, now: u64) {
+    pub(super) fn advance(&mut self, now: u64) {
         self.attempts = 1;
         self.facts.insert(Fact::Advanced);
         self.make_due(now, now);
     }
 
     /// The item with this name, which moves behind all others.
-    fn saved_last(&mut self, name: &'static str) -> &mut Saved {
+    pub(super) fn saved_last(&mut self, name: &'static str) -> &mut Saved {
         self.saved.sort_by_key(|it| it.name == name);
         self.saved_under(name)
     }
 }
 
 impl Run {
-    fn send_about(&mut self, job: usize, command: Command) -> Option<CommandReply> {
+    pub(super) fn send_about(&mut self, job: usize, command: Command) -> Option<CommandReply> {
         self.send(self.users.jobs[job].with_its_token(command))
     }
 
@@ -70,7 +70,7 @@ impl Run {
                 self.end_delivery(delivery, End::FailForGood);
             }
             AfterError::LoseHandler(end) => {
-                job.facts.insert(Fact::Refused);
+                job.facts.extend([Fact::Refused, Fact::Unsaved]);
                 let mark = Command::MarkAttempt(holding.clone(), AttemptMark::Unsaved(true));
                 self.send_about(position, mark).unwrap();
                 self.end_delivery(delivery, end);
