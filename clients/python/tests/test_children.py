@@ -412,7 +412,7 @@ def test_an_async_batch_fails_with_its_child(app, echo, broken, working):
 
     async def use():
         batch = await app.async_client.start_batch(map(echo.job, range(3)))
-        with pytest.raises(ChildFailed, match=r"1 of 3 .* failed: no 1"):
+        with pytest.raises(ChildFailed, match=rf"1 of 3 children of {batch.id} .* failed: no 1"):
             await anext(batch.results(20))
         with pytest.raises(quorate.JobEnded):
             await batch.result()
@@ -513,6 +513,49 @@ def test_an_omitted_result_raises_with_its_limit(client, wire):
     assert (outcome.omitted, outcome.state) == (True, "completed")
     with pytest.raises(LookupError, match="256 MiB"):
         _ = outcome.result
+
+
+def test_an_omitted_result_of_a_dependency_raises_with_its_limit(client, queue):
+    parts = client.add_all(range(5), queue=queue)
+    for job in client.claim(queue, max=5):
+        job.complete("x" * 250_000)
+    client.add(queue=queue, depends_on=parts)
+    [job] = client.claim(queue, dependencies=True, wait=20)
+    *_, whole, omitted = pickle.loads(pickle.dumps(job.dependencies))
+    job.complete()
+    assert (len(whole.result), omitted.omitted, omitted) == (250_000, True, job.dependencies[4])
+    assert parts[4].id in repr(omitted)
+    with pytest.raises(LookupError, match="1 MiB"):
+        _ = omitted.result
+
+
+def test_a_batch_lets_the_event_loop_run_and_checks_all_tags_first(app, elsewhere):
+    def jobs(turns):
+        yield from [{"queue": elsewhere}] * 1000
+        assert turns
+        yield {"queue": elsewhere, "tags": {f"t{it}": "" for it in range(16)}}
+
+    async def start():
+        asyncio.get_running_loop().call_soon((turns := []).append, 1)
+        await app.async_client.start_batch(jobs(turns))
+
+    with pytest.raises(ValueError, match=r"item 1000 .* at most 15 tags"):
+        asyncio.run(start())
+
+
+def test_a_set_with_the_name_of_a_saved_signal_fails_the_job(app, client, echo, workflow):
+    runs = []
+
+    @workflow
+    def parent():
+        if not runs:
+            runs.append(current_job().wait_for("done"))
+            raise quorate.Retry("deployed", after=0)
+        current_job().call("done", echo, 1)
+
+    client.signal((added := parent.add()).id, "done")
+    with running(app.worker()), pytest.raises(quorate.JobEnded, match="was a signal in an earlier run"):
+        added.result(20)
 
 
 def test_a_truncated_result_raises_with_its_limit(app, task, working):

@@ -396,7 +396,7 @@ def test_the_note_on_a_result_comes_after_earlier_progress(server, monkeypatch):
     call = quorate._heartbeat_connection.HeartbeatConnection.call
 
     def slow_call(line, path, body=None, waits=0):
-        progress = (body or {}).get("items", [{}])[0].get("progress")
+        progress = ((body or {}).get("items") or [{}])[0].get("progress")
         if progress is None:
             return call(line, path, body, waits)
         if progress != "early":

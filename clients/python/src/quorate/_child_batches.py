@@ -22,7 +22,7 @@ class AsyncBatch(AsyncAdded, AsyncChildren[Any]):
     def __init__(self, client: ClientProtocol, id: str, items: ChildItems | None = None) -> None:
         AsyncAdded.__init__(self, client, id)
         path = f"/work/children/{quote(id, safe='')}?"
-        AsyncChildren.__init__(self, "items", lambda query: self._request("GET", path + query), items.codecs if items else ())
+        AsyncChildren.__init__(self, id, lambda query: self._request("GET", path + query), items.codecs if items else ())
 
     @property
     def output(self) -> Counts:

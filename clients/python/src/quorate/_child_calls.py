@@ -35,11 +35,14 @@ async def gather(
         if is_added:
             await workflow.scheduler.wait(inf if timeout_ms is None else monotonic() + timeout_ms / 1000, {}, call)
 
-    over = (await workflow.outcome("wait", name, produce, is_set=True)).value
-    if over["status"] == "timed_out":
+    wait = await workflow.outcome("wait", name, produce, is_set=True)
+    if (over := wait.value)["status"] == "timed_out":
         error = WaitTimedOut(f"timed out waiting for the children of {name!r}, which are cancelled")
         error._set = name
         raise error
+    if not _has_ended(over):
+        wait.is_set = False
+        raise Refuse(f"{name!r} was a signal in an earlier run: give the call or gather another name")
     children: AsyncChildren[Any] = AsyncChildren(name, _reader(workflow, name), items.codecs, over["value"])
     if (over["value"]["total"], over["value"].get("digest")) != (items.total, items.digest):
         children._mismatch = mismatch
@@ -54,7 +57,7 @@ async def call(workflow: Workflow, name: str, item: ChildItems) -> Any:
 
 
 def _has_ended(saved: dict[str, Any] | None) -> bool:
-    """Return whether an unread wait has a set's final counts, as it does when the children have woken the job."""
+    """Return whether a wait has a set's final counts, as it does when the children have woken the job."""
     return saved is not None and isinstance(saved["value"], dict) and saved["value"].keys() >= {"added", "unfinished"}
 
 

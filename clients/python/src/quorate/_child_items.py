@@ -9,7 +9,7 @@ from typing import Any
 
 from ._batches import bytes_max
 from ._json import encoded
-from ._tags import fit_trace_tags
+from ._tags import TAGS_MAX, fit_trace_tags
 from ._tracing import Tracer, with_trace_tags
 from ._validation import PAYLOAD_MAX, validated
 from ._values import ValueCodec
@@ -34,22 +34,38 @@ class ChildItems:
 
     def __init__(self, jobs: Iterable[Mapping[str, Any]], tracers: Iterable[Tracer], *, has_digest: bool = True) -> None:
         self._items: list[bytes] = []
+        self._hash, self._trace = hashlib.sha256() if has_digest else None, with_trace_tags({}, tracers)
+        #: The options of the last item that was validated.
+        self._checked: dict[str, Any] | None = None
         #: What converts each item's result.
         self.codecs: list[ValueCodec | None] = []
         #: The first item's queue.
         self.queue: str | None = None
-        digest, trace, checked = hashlib.sha256(), with_trace_tags({}, tracers), None
-        for index, job in enumerate(jobs):
-            if index == _ITEMS_MAX:
-                raise ValueError(f"a gather or a batch has at most {_ITEMS_MAX:,} items: let each child gather a part of them")
-            self._items.append(item := encoded(body := _as_item(index, job, trace)))
-            if (options := body | {"payload": None}) != checked or len(item) > PAYLOAD_MAX:
-                validated(body)
-                checked = options
-            digest.update(f"{body.get('work_type', 'default')}\n{_sorted_json(body['payload'])}\n".encode())
-            self.codecs.append(getattr(job, "_codec", None))
-            self.queue = self.queue or body.get("queue", "default")
-        self.total, self.digest = len(self._items), digest.hexdigest()[:32] if has_digest else None
+        for job in jobs:
+            self.add(job)
+
+    @property
+    def total(self) -> int:
+        """The number of items."""
+        return len(self._items)
+
+    @property
+    def digest(self) -> str | None:
+        """Identifies the items' types and payloads."""
+        return None if self._hash is None else self._hash.hexdigest()[:32]
+
+    def add(self, job: Mapping[str, Any]) -> None:
+        """Append an item. Raises if it can't be a child."""
+        if self.total == _ITEMS_MAX:
+            raise ValueError(f"a gather or a batch has at most {_ITEMS_MAX:,} items: let each child gather a part of them")
+        self._items.append(item := encoded(body := _as_item(self.total, job, self._trace)))
+        if (options := body | {"payload": None}) != self._checked or len(item) > PAYLOAD_MAX:
+            validated(body)
+            self._checked = options
+        if self._hash is not None:
+            self._hash.update(f"{body.get('work_type', 'default')}\n{_sorted_json(body['payload'])}\n".encode())
+        self.codecs.append(getattr(job, "_codec", None))
+        self.queue = self.queue or body.get("queue", "default")
 
     def page(self, offset: int, *, is_empty: bool = False, **fields: Any) -> bytes:
         """Return the members of a request's JSON object, with as many items from `offset` as it should have."""
@@ -74,6 +90,10 @@ def _as_item(index: int, job: Mapping[str, Any], trace: dict[str, str]) -> dict[
     options.pop("on_duplicate", None)
     if trace or options.get("tags"):
         options["tags"] = fit_trace_tags(trace | dict(options.get("tags") or {}), reserved=PARENT_TAG)
+        if len(options["tags"].keys() - {PARENT_TAG}) >= TAGS_MAX:
+            raise ValueError(
+                f"item {index} ({job.get('type', 'default')}) is a child, so it can have at most {TAGS_MAX - 1} tags"
+            )
     return as_sent(options.pop("payload", None), options)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from math import inf
 from typing import Any
 
 from ._equality import difference, outline
@@ -11,7 +12,7 @@ from ._handles import AsyncClaimed
 from ._results import note_of
 from ._values import ValueCodec
 from .errors import ApiError, NotPermitted, OutcomeUnknown, Refuse, Unreachable
-from .jobs import Job, has_succeeded
+from .jobs import REMOVAL, Job, has_lost_result, has_succeeded
 
 #: In a payload, `{"$result": "ID"}` stands for the result of a job that this one depends on.
 REFERENCE = "$result"
@@ -62,10 +63,11 @@ def send_around(values: ValueCodec, argument: Any) -> Any:
 async def dependencies(job: AsyncClaimed, named: Mapping[ArgumentKey, str]) -> dict[ArgumentKey, Job]:
     """Return the jobs that an argument names, without those that only look like dependencies."""
     claimed = {it.id: it for it in job.dependencies}
-    needs = set(claimed)
+    needs, added_at = set(claimed), inf
     # The claim doesn't have a dependency if this job was put back long after its end.
     if not needs.issuperset(named.values()) and (this := await _read(job, job.id)) is not None:
         needs.update(this.raw.get("depends_on", ()))
+        added_at = this.raw.get("added_at_ms", inf)
     others: dict[ArgumentKey, Job] = {}
     may_read = True
     for position, name in named.items():
@@ -77,16 +79,17 @@ async def dependencies(job: AsyncClaimed, named: Mapping[ArgumentKey, str]) -> d
         if other is None or (other.state == "completed" and may_read):
             try:
                 found = await _read(job, name)
-            except NotPermitted:
+            except NotPermitted as refusal:
                 if other is None:
-                    raise
+                    limit = "a claim has at most 1 MiB of results, and this worker can't read the others"
+                    raise LookupError(f"the result of job {name} is omitted: {limit}: {refusal}") from None
                 found, may_read = None, False
-            is_gone = found is None or (found.raw.get("tombstone") and found.state == "completed")
             # Its id may belong to another job by now.
-            if found and not is_gone and (other is None or found.state == other.state):
+            is_same = found and (found.state == known.state if known else found.raw.get("added_at_ms", 0) <= added_at)
+            if found and is_same and not has_lost_result(found):
                 other = found
         if other is None:
-            raise LookupError(f"the result of job {name} is gone, because that job was deleted")
+            raise LookupError(f"the result of job {name} is gone: {REMOVAL}")
         others[position] = other
     return others
 

@@ -38,7 +38,19 @@ from ._tracing import Tracer
 from ._workflow import Workflow
 from .children import DescribesJobs, JobDescription
 from .errors import JobEnded, QuorateError, Refuse, Retry, WaitTimedOut
-from .jobs import Dependency, Job, Seconds, as_pause, as_sent, has_lost_result, has_succeeded, milliseconds, since_epoch
+from .jobs import (
+    REMOVAL,
+    Dependency,
+    Job,
+    OmittedDependency,
+    Seconds,
+    as_pause,
+    as_sent,
+    has_lost_result,
+    has_succeeded,
+    milliseconds,
+    since_epoch,
+)
 from .saved import Message
 
 P = ParamSpec("P")
@@ -127,8 +139,7 @@ class AsyncAdded:
         if not has_succeeded(job):
             raise JobEnded(job)
         if has_lost_result(job) and not self._returns_none:
-            limits = "the retention has ended (see `queue retention`), or a shortage of memory or disk has evicted it"
-            raise LookupError(f"job {self.id} completed, but its result is no longer stored: {limits}")
+            raise LookupError(f"job {self.id} completed, but its result is no longer stored: {REMOVAL}")
         return job.result
 
     def __repr__(self) -> str:
@@ -210,7 +221,9 @@ class AsyncClaimed:
         if "dependencies" not in self._raw:
             raise AttributeError("`job.dependencies` requires dependencies=True on the worker or the claim")
         return [
-            Dependency(it["work_id"], it["state"], it.get("result"), it.get("omitted", False))
+            OmittedDependency(it["work_id"], it["state"])
+            if it.get("omitted")
+            else Dependency(it["work_id"], it["state"], it.get("result"))
             for it in self._raw["dependencies"]
         ]
 

@@ -274,7 +274,11 @@ class AsyncClient:
 
         The same call with the same `id` continues an interrupted batch. Raises `IdConflict` if its items differ.
         """
-        items = ChildItems(jobs, self._tracers.values())
+        items = ChildItems((), self._tracers.values())
+        for job in jobs:
+            items.add(job)
+            if items.total % 1000 == 0:  # A million items would block an event loop for many seconds.
+                await self._io.sleep(0)
         await (batch := AsyncBatch(self, new_id() if id is None else id, items))._add(items)
         return batch
 

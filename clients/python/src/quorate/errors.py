@@ -174,7 +174,7 @@ class StepFailed(Refuse):
 
 
 class ChildFailed(StepFailed):
-    """A child has failed, was cancelled or has expired. `step` names the `call` or `gather`; `message` is the child's error."""
+    """A child has failed, was cancelled or has expired. `step` names the set or batch; `message` is the child's error."""
 
     def __init__(self, step: str, counts: Counts, outcome: Outcome[Any] | None) -> None:
         super().__init__(step, "ChildFailed", "" if outcome is None else outcome.error or "")

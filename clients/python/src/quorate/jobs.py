@@ -16,6 +16,8 @@ from ._unique import key_of
 from .children import Counts
 from .saved import SavedSummary
 
+#: The limits that remove the result of a completed job.
+REMOVAL = "its retention has ended (see `queue retention`), or a shortage of memory or disk has evicted it"
 #: A time span: seconds, or a `timedelta`.
 Seconds = float | timedelta
 
@@ -305,7 +307,24 @@ class Dependency:
 
     id: str
     state: State
-    #: What it produced.
+    #: What it produced. Reading it raises `LookupError` if it is `omitted`.
     result: Any = None
     #: Whether the result was left out: those that come with one claim are 1 MiB at the most, and `get` has the others.
     omitted: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class OmittedDependency(Dependency):
+    """A dependency whose result the claim lacks."""
+
+    result: Any = field(init=False, repr=False, compare=False)
+    omitted: bool = True
+
+    def __getattr__(self, name: str) -> Any:
+        if name == "result":
+            limits = f"a claim has at most 1 MiB of results (`client.get` has the others), or {REMOVAL}"
+            raise LookupError(f"the result of job {self.id} is omitted: {limits}")
+        return object.__getattribute__(self, name)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return OmittedDependency, (self.id, self.state)
