@@ -56,18 +56,15 @@ export class ChildReader<Result = Json> implements Children<Result> {
   }
 
   async *results(): AsyncGenerator<Result, void, undefined> {
-    const { total, added } = this.#mismatch ? await this.counts() : await this.check();
+    const { total } = this.#mismatch ? await this.counts() : await this.check();
     let next = 0;
-    const missing = (reason: string): Error => new QuorateError(`result ${next} of ${this.#name} is missing: ${reason}`);
     for await (const outcome of this.outcomes()) {
       if (outcome.index !== next) break;
-      // A batch may have been cancelled or retried just now.
-      if (outcome.state !== "completed") throw missing(`job ${String(outcome.id)} is ${outcome.state}`);
       yield outcome.result as Result;
       next += 1;
     }
-    if (next < added) throw missing("the job is outside the queues of this access token, which can read only the counts");
-    if (next < total) throw missing(`only ${added} of ${total} jobs were added`);
+    const reason = "the job is outside the queues of this access token, which can read only the counts";
+    if (next < total) throw new QuorateError(`result ${next} of ${this.#name} is missing: ${reason}`);
   }
 
   async *outcomes(state: ChildState | readonly ChildState[] = []): AsyncGenerator<ChildOutcome<Result>, void, undefined> {

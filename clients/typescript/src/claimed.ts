@@ -18,7 +18,7 @@ import { fieldsOf, type WarningHandler } from "./logs.js";
 import { checkOptions } from "./option-names.js";
 import { checkedNumber, checkedJson, sharePauseOf } from "./options.js";
 import { bytesOf } from "./output-buffer.js";
-import { withNote } from "./results.js";
+import { omittedDependency, withNote } from "./results.js";
 import type { Message, Stored } from "./saved.js";
 import type { CallOptions } from "./servers.js";
 import {
@@ -66,7 +66,7 @@ export function currentJob(): Claimed | undefined {
 export interface Dependency {
   id: string;
   state: State;
-  /** What it produced. */
+  /** What it produced. Reading it throws if it is `omitted`. */
   result?: Json;
   /** Whether the result was left out: those that come with one claim have 1 MiB together, and `Client.get` has the others. */
   omitted?: boolean;
@@ -147,7 +147,8 @@ export class Claimed {
     if (this.#dependencies !== undefined) return this.#dependencies;
     const raw = this.job.raw["dependencies"] as (RawJob & { state: State; result?: Json; omitted?: boolean })[] | undefined;
     if (raw === undefined) throw new TypeError(`job ${this.id} was claimed without \`dependencies: true\``);
-    return raw.map(({ work_id: id, ...rest }) => ({ id, ...rest }));
+    const limits = "a claim has at most 1 MiB of results (`client.get` has the others), or the job was removed (see `queue retention`)";
+    return raw.map(({ work_id: id, ...rest }) => (rest.omitted ? omittedDependency(id, rest.state, `the result of job ${id} is omitted: ${limits}`) : { id, ...rest }));
   }
 
   /** Aborted when the job is no longer this client's, with an `AbortError` as its reason. `lost` says why. */
@@ -233,6 +234,11 @@ export class Claimed {
   finish(): void {
     this.onLose = undefined;
     if (this.#runState !== undefined) Atomics.store(this.#runState.runStates, this.#runState.index, RunState.Over);
+  }
+
+  /** Replaces the claim's dependencies by those with whole results. For `Worker`. */
+  setDependencies(dependencies: Dependency[]): void {
+    this.#dependencies = dependencies;
   }
 
   /** Makes it the job of a task: it has these dependencies, and notes if its result is changed. For `App`. */

@@ -5,7 +5,7 @@ import type { Client } from "./client.js";
 import { ApiError, QuorateError, Refuse } from "./errors.js";
 import type { Job, Json, RawJob } from "./jobs.js";
 import { fieldsOf } from "./logs.js";
-import { intactResult, lacksResult, resultRemoved } from "./results.js";
+import { intactResult, lacksResult, omittedDependency, resultRemoved } from "./results.js";
 
 /** How many dependencies of a job are read at a time. */
 const READS_MAX = 16;
@@ -50,19 +50,38 @@ export async function releaseUnstarted(job: Claimed, delayMs: number, reason: st
   while (job.isHeld) await job.release(delayMs, options).catch(() => new Promise((resolve) => setTimeout(resolve, RETRY_DELAY)));
 }
 
-/** A job's dependencies, also with the results that the claim has left out. Reading one that was cut, changed or lost throws `Refuse`. */
-export async function readWhole({ dependencies, job: { raw } }: Claimed, client: Client): Promise<Dependency[]> {
+/** Wraps a worker's function, so that it also gets the results that the claim has left out. */
+export function withOmittedResults(work: (job: Claimed) => unknown, client: Client): (job: Claimed) => unknown {
+  return async (job) => {
+    try {
+      const isPartial = job.job.raw["dependencies"] !== undefined && job.dependencies.some(({ omitted }) => omitted);
+      if (isPartial) job.setDependencies(await readWhole(job, client, true));
+    } catch (error) {
+      return requeueUnread(job, error, client);
+    }
+    return work(job);
+  };
+}
+
+/**
+ * A job's dependencies, also with the results that the claim has left out. Reading one that was cut, changed or lost throws `Refuse`.
+ * With `onlyOmitted`, the other dependencies aren't read or checked.
+ */
+export async function readWhole({ dependencies, job: { raw } }: Claimed, client: Client, onlyOmitted = false): Promise<Dependency[]> {
   const claimed = new Map((raw["dependencies"] as RawJob[]).map((other) => [other.work_id, other]));
-  const read = async ({ id, state, result, omitted = false }: Dependency): Promise<Dependency> => {
+  const read = async (dependency: Dependency): Promise<Dependency> => {
+    const { id, state, omitted = false } = dependency;
+    if (onlyOmitted && !omitted) return dependency;
+    const result = omitted ? undefined : dependency.result;
     const mayDiffer = omitted || (state === "completed" && result !== undefined);
     const found = mayDiffer ? await client.get(id).catch(unlessForbidden) : undefined;
     if (omitted && found?.result === undefined) {
       // An archived job without a result has returned nothing.
-      if (found !== undefined && !lacksResult(found)) return { id, state, omitted };
-      const reason = "a claim has at most 1 MiB of results, and the job is gone or the access token can't read it";
-      const error = found ? resultRemoved(id) : `the result of job ${id} is omitted: ${reason}`;
-      return Object.defineProperty({ id, state, omitted }, "result", { get: () => { throw new Refuse(error); } });
+      if (found?.state === state && !lacksResult(found)) return { id, state, omitted };
+      const reason = "a claim has at most 1 MiB of results, and the job is gone (see `queue retention`) or the access token can't read it";
+      return omittedDependency(id, state, found ? resultRemoved(id) : `the result of job ${id} is omitted: ${reason}`);
     }
+    if (onlyOmitted) return { id, state, result: found?.result as Json };
     const job: Pick<Job, "id"> & Partial<Job> = { ...found, id, ...(result !== undefined && { result, raw: claimed.get(id) as RawJob }) };
     return mayDiffer ? { id, state, get result() { return intactResult(job) as Json; } } : { id, state };
   };

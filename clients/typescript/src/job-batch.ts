@@ -1,9 +1,11 @@
 // A batch: a job that no worker runs, and that ends when its children have.
 
+import { platform } from "#platform";
+
 import { Added, type JobWaiter, type WaitOptions } from "./added.js";
 import { ChildItems, type PageResponse } from "./child-items.js";
 import { ChildReader, type Children } from "./children.js";
-import { ApiError, isFull, lacksWorkflows, QuorateError } from "./errors.js";
+import { ApiError, isFull, JobEnded, lacksWorkflows, QuorateError } from "./errors.js";
 import { newId } from "./ids.js";
 import type { ChildCounts, ChildOutcome, ChildState, Json, NewJob } from "./jobs.js";
 import { pathSegment, toApiFields } from "./options.js";
@@ -42,9 +44,14 @@ export class Batch<Result = Json> extends Added<ChildCounts> implements Children
     return this.#children.counts();
   }
 
-  /** Waits for the batch's end, and then yields the results in the order of the input. Throws `ChildFailed` first if any job was unsuccessful. */
+  /**
+   * Waits for the batch's end, and then yields the results in the order of the input. Throws `ChildFailed` first if any job was
+   * unsuccessful, and `JobEnded` if the batch was cancelled or lacks jobs.
+   */
   async *results(options?: WaitOptions): AsyncGenerator<Result, void, undefined> {
-    await this.wait(options);
+    const job = await this.wait(options);
+    if (job.state === "failed") await this.#children.check();
+    if (job.state !== "completed") throw new JobEnded(job);
     yield* this.#children.results();
   }
 
@@ -59,7 +66,12 @@ export async function startBatch<Result>(client: BatchClient, jobs: Iterable<New
   const { signal, ...fields } = options;
   toApiFields(fields, { id: "work_id", signal: "signal" }, "startBatch");
   const [batch, items] = [new Batch<Result>(client, options.id ?? newId()), new ChildItems(client.tracer)];
-  for await (const job of jobs) items.add(job);
+  for await (const job of jobs) {
+    items.add(job);
+    // A million jobs would block the event loop for many seconds.
+    if (items.total % 1000 === 0) await new Promise<void>(platform.soon);
+    signal?.throwIfAborted();
+  }
   const post = (page: object): Promise<unknown> => client.call("POST", "/work/children", { work_id: batch.id, queue: items.queue, ...page }, { signal });
   let [added, lastProgress] = [0, ""];
   for (;;) {

@@ -1,7 +1,8 @@
 // Results that didn't reach the servers as they were returned. Their own jobs are complete; a job that reads one fails.
 
+import type { Dependency } from "./claimed.js";
 import { Refuse } from "./errors.js";
-import type { Job, Json } from "./jobs.js";
+import type { Job, Json, State } from "./jobs.js";
 import { roundingOf } from "./rounded-integers.js";
 
 /** The field of a job's progress that says what happened to its result. */
@@ -23,6 +24,11 @@ export function lacksResult({ state, result, raw }: Job): boolean {
 /** The message for such a job. */
 export function resultRemoved(id: string): string {
   return `job ${id} completed, but its result is no longer stored; see \`queue retention\``;
+}
+
+/** A dependency whose `result` throws. Copies and JSON have only `omitted`. */
+export function omittedDependency(id: string, state: State, error: string): Dependency {
+  return Object.defineProperty({ id, state, omitted: true }, "result", { get: () => { throw new Refuse(error); } });
 }
 
 /** The result of a job, for another job. Throws `Refuse` if it was cut or changed. */

@@ -5,6 +5,7 @@ import { platform } from "#platform";
 import { currentJob, LOSSES, type Claimed, type JobOutcome, type ReleaseOptions } from "./claimed.js";
 import type { ClaimOptions, NextClaimOptions } from "./claims.js";
 import { Client } from "./client.js";
+import { withOmittedResults } from "./dependencies.js";
 import { ApiError, QuorateError, Suspended } from "./errors.js";
 import { described, failureOf } from "./failures.js";
 import { errorOfLost, logFailure } from "./final-failures.js";
@@ -146,12 +147,13 @@ export class Worker {
     if (typeof work !== "function") throw new TypeError("a worker needs a function: `new Worker(queue, async (job) => …, options)`");
     if (isGenerator(work)) throw new TypeError("the worker's function is a generator (`function*`): use a regular or async function");
     this.#queues = typeof queues === "string" ? [queues] : queues;
-    this.#work = options.workflow === true ? (job) => job.runWorkflow(() => work(job)) : work;
     this.#options = options;
     this.#concurrency = checkedNumber("concurrency", options.concurrency ?? 1, 1);
     this.#drainMs = checkedNumber("drainMs", options.drainMs ?? Infinity);
     this.#tasks = tasks;
     this.client = options.client ?? new Client({ onWarning: this.#warn });
+    const run = options.workflow === true ? (job: Claimed): unknown => job.runWorkflow(() => work(job)) : work;
+    this.#work = options.dependencies === true && !tasks ? withOmittedResults(run, this.client) : run;
     // BullMQ's workers start by themselves.
     if (hasRun === undefined) platform.beforeExit(() => { if (!hasRun) this.#warn("a worker was created but never started; call `await worker.run()`"); });
     hasRun ??= false;

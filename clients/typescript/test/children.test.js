@@ -5,7 +5,7 @@ import { readFileSync } from "node:fs";
 import { after, before, describe, test } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
 
-import { ApiError, App, ChildFailed, Client, OutcomeUnknown, Refuse, StepFailed, WaitTimedOut } from "quorate";
+import { ApiError, App, ChildFailed, Client, JobEnded, OutcomeUnknown, Refuse, StepFailed, WaitTimedOut, Worker } from "quorate";
 
 import { startClosedServer, until } from "./server.js";
 
@@ -335,6 +335,35 @@ describe("on a server", { concurrency: 4 }, () => {
     const added = await app.task("callback", (_, job) => job.dependencies[0].result).add();
     run({ dependencies: true });
     await assert.rejects(added.result(SOON), /result of job gone is omitted: a claim has at most 1 MiB/);
+  });
+
+  test("a claim's omitted results throw, and a worker reads them first", async (context) => {
+    const parts = await client.addAll(range(5), { queue: "large" });
+    for (const job of await client.claim({ queues: ["large"], max: 5 })) await job.complete("x".repeat(250_000));
+    const sum = await client.add(null, { queue: "sum", dependsOn: parts });
+    const [claimed] = await client.claim({ queues: ["sum"], dependencies: true, waitMs: 30_000 });
+    assert.deepEqual(claimed.dependencies[4], { id: parts[4].id, state: "completed", omitted: true });
+    assert.throws(() => claimed.dependencies[4].result, /is omitted: a claim has at most 1 MiB/);
+    await claimed.release();
+    const worker = new Worker("sum", (job) => job.dependencies.map(({ result }) => result?.length), { client, dependencies: true });
+    const working = worker.run();
+    context.after(() => { worker.stop(); return working; });
+    assert.deepEqual(await sum.result(SOON), Array(5).fill(250_000));
+  });
+
+  test("the results of a cancelled batch throw JobEnded", async () => {
+    const batch = await client.startBatch([{ queue: "idle" }]);
+    await client.cancel(batch.id);
+    await assert.rejects(batch.results(SOON).next(), JobEnded);
+  });
+
+  test("the event loop runs while a batch's jobs are read, so a signal stops that", async () => {
+    const stop = new AbortController();
+    let count = 0;
+    function* jobs() { for (; count < 5000; count += 1) yield { queue: "idle" }; }
+    setImmediate(() => stop.abort());
+    await assert.rejects(client.startBatch(jobs(), { signal: stop.signal }), { name: "AbortError" });
+    assert.equal(count, 999);
   });
 
   test("an interrupted batch continues where it stopped, and is read in pages", async (context) => {
