@@ -18,7 +18,7 @@ use expectations::Invariant;
 use history::{End, JobAction, JobOption, Queue, Scenario, Step};
 use run::run;
 
-const ROUNDS: usize = 40;
+const ROUNDS: usize = 44;
 /// In how many histories each pair must take effect.
 const HITS_MIN: usize = 20;
 
