@@ -40,7 +40,7 @@ pub(super) async fn add(mut call: Call) -> Result<Reply, Failure> {
     let queue =
         || queue.unwrap_or_else(|| QueueName::parse(NAME_DEFAULT).expect("the constant is a name"));
     let jobs = items.into_iter().map(|item| call.new_job(item, 0, None));
-    let command = Command::AddChildren(Box::new(AddChildren {
+    let mut page = AddChildren {
         parent: work_id.clone(),
         owner: token.map_or_else(|| SetOwner::Batch(queue()), SetOwner::Lease),
         name: name.clone(),
@@ -48,8 +48,15 @@ pub(super) async fn add(mut call: Call) -> Result<Reply, Failure> {
         digest: digest.map(Into::into),
         offset,
         add: command::with_conditions(jobs.collect::<Result<_, _>>()?),
-    }));
-    let outcome = call.submit_one(command).await?;
+    };
+    // A full queue would have the same items replicated again and again. With one too many, the rules still see a partial page.
+    let capacity = |state: &State| state.page_capacity(&page);
+    let capacity = call.server.handle.read(Consistency::Stale, call.hold, capacity).await;
+    if let Some(capacity) = capacity.ok().and_then(|it| it.value) {
+        page.add.jobs.truncate(capacity + 1);
+        page.add.conditions.truncate(capacity + 1);
+    }
+    let outcome = call.submit_one(Command::AddChildren(Box::new(page))).await?;
     let (reply, rev) = match (accepted(outcome, SingleOrBatch::Batch("items"), Some), token) {
         (Err(failure), Some(token)) if failure.error.code == Code::PayloadTooLarge => {
             return saved::fail_job(&call, LeaseRef { job: work_id, token }, *failure.error).await;

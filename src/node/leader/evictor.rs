@@ -15,7 +15,7 @@ use crate::{
         shared::Shared,
         state::{DiskFootprint, Machine},
     },
-    queue::{Command, CommandReply, EvictFinishedJobs},
+    queue::{Command, CommandReply, EvictFinishedJobs, JobNumber},
 };
 
 /// How many jobs one entry removes at most.
@@ -53,6 +53,7 @@ impl FinishedJobEvictor {
     pub(super) async fn make(self: Arc<Self>) {
         // A new leader doesn't know yet which voters are short.
         let mut short_at = Instant::now();
+        let mut cursor = JobNumber::default();
         loop {
             let pressure = match self.pressure() {
                 Pressure::None => self.pressure_of_learners().await,
@@ -64,7 +65,7 @@ impl FinishedJobEvictor {
             } else if short_at.elapsed() >= SHORTAGE_ENDS_AFTER {
                 self.set_shortage(false).await;
             }
-            if !self.has_removed(pressure).await {
+            if !self.has_removed(pressure, &mut cursor).await {
                 sleep(CHECK_INTERVAL).await;
             }
         }
@@ -106,7 +107,7 @@ impl FinishedJobEvictor {
     }
 
     /// Removes some jobs if a voter needs that. Returns `false` if nothing was removed.
-    async fn has_removed(&self, pressure: Pressure) -> bool {
+    async fn has_removed(&self, pressure: Pressure, cursor: &mut JobNumber) -> bool {
         if pressure == Pressure::None {
             return false;
         }
@@ -118,8 +119,8 @@ impl FinishedJobEvictor {
                 steps += self.evict(old, true).await;
             }
         }
-        if steps < JOBS_MAX {
-            self.evict_rows().await;
+        if steps < JOBS_MAX && self.evict_rows(cursor).await {
+            steps = steps.max(1);
         }
         if (1..JOBS_MAX).contains(&steps) {
             sleep(CAUGHT_UP_PAUSE).await;
@@ -127,16 +128,23 @@ impl FinishedJobEvictor {
         steps > 0
     }
 
-    /// Starts to evict one large child set, if finished jobs haven't freed enough. The results that a parent has yet to read go
-    /// last, when they would stop the results of all other jobs.
-    async fn evict_rows(&self) {
+    /// Starts to evict one child set, if finished jobs haven't freed enough. The results that a parent has yet to read go
+    /// last, when they would stop the results of all other jobs. Returns whether that is worth repeating at once.
+    async fn evict_rows(&self, cursor: &mut JobNumber) -> bool {
         let pressure = self.pressure();
-        let set = |machine: &Machine| machine.state().set_to_evict(pressure >= Pressure::NoResults);
-        if pressure >= Pressure::NoAdds
-            && let Some(set) = self.replica.look(set)
-        {
-            self.propose(&Command::EvictRows(set)).await;
+        if pressure < Pressure::NoAdds {
+            return false;
         }
+        let (set, is_small) = self.replica.look(|machine| {
+            let state = machine.state();
+            let large = state.set_to_evict(false);
+            let small = large.is_none().then(|| state.small_set_to_evict(cursor)).flatten();
+            let set =
+                large.or(small).or_else(|| state.set_to_evict(pressure >= Pressure::NoResults));
+            (set, small.is_some())
+        });
+        let Some(set) = set else { return false };
+        self.propose(&Command::EvictRows(set)).await.is_some() && is_small
     }
 
     /// Returns the number of steps that the eviction took.

@@ -25,7 +25,7 @@ pub(crate) struct ChildIndex {
     pub(crate) sweeping: BTreeSet<JobNumber>,
     /// The parents with a set that isn't over, by their kind.
     pub(crate) open: BTreeSet<(QueueName, WorkType, JobNumber)>,
-    /// The sets that are worth evicting.
+    /// The sets whose finished children take much memory.
     pub(crate) large: BTreeSet<SetId>,
 }
 
@@ -43,7 +43,7 @@ impl ChildSet {
     }
 
     fn is_large(&self) -> bool {
-        self.evictable_bytes() > LARGE_SET_BYTES
+        self.finished_bytes() > LARGE_SET_BYTES
     }
 
     /// All that decides where the set's parent is indexed.
@@ -138,6 +138,7 @@ impl State {
         let Some(family) = self.families.get_mut(&id.parent).map(Arc::make_mut) else { return };
         let Some(position) = family.position(id.rev) else { return };
         self.indexes.size -= family.sets.remove(position).weigh();
+        self.indexes.children.large.remove(&id);
         self.indexes.children.follow(id.parent, family);
         if family.sets.is_empty() {
             self.indexes.size -= family.weigh();

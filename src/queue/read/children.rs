@@ -14,7 +14,7 @@ use crate::{
 const OPEN_PARENTS_MAX: usize = 8;
 /// How many parents are searched for those.
 const PARENTS_SEARCHED: usize = 1000;
-/// The first postponement lasts a second, and up to this long for each unfinished job of the queue, ms. So postponed jobs return
+/// The first postponement lasts a second, and up to this long for each job of its queue and type, ms. So postponed jobs return
 /// at about 100 per second, however many there are. Slower workers would still have no time for the children, so later ones grow.
 const POSTPONE_MS_PER_JOB: u64 = 20;
 /// They grow up to ten times that, or up to this long, ms.
@@ -163,11 +163,18 @@ impl State {
         parents
             .filter(|it| !self.job_numbered(it.2).state().is_terminal())
             .nth(OPEN_PARENTS_MAX - 1)?;
-        let first_ms = POSTPONE_MS_PER_JOB * self.indexes.counts.of(queue).unfinished();
+        let counts = &self.indexes.counts;
+        let of_type = counts.by_type.get(work_type).copied().unwrap_or_default();
+        let first_ms = POSTPONE_MS_PER_JOB * counts.of(queue).unfinished().min(of_type);
         let last_end = job.attempts.iter().rev().find_map(|it| Some(it.ended.as_ref()?.at));
         let away_ms = last_end.map_or(0, |at| self.wall.0.saturating_sub(at.0));
-        let spread_ms =
-            away_ms.saturating_mul(4).clamp(first_ms, POSTPONE_MS_MAX.max(10 * first_ms));
-        Some(1000 + chain::hash_of(&job.last_token()) % (spread_ms + 1))
+        // Half of the job's age limits how long it outlasts the shortage.
+        let age_ms = self.wall.0.saturating_sub(job.added_at.0);
+        let grown_ms = away_ms.saturating_mul(4).min(age_ms / 2);
+        let spread_ms = grown_ms.clamp(first_ms, POSTPONE_MS_MAX.max(10 * first_ms));
+        // The job must get further chances before it expires.
+        let left_ms =
+            job.expires_at().map_or(u64::MAX, |at| at.0.saturating_sub(self.promised_clock().0));
+        Some(1000 + chain::hash_of(&job.last_token()) % (spread_ms.min(left_ms / 2) + 1))
     }
 }

@@ -1,4 +1,4 @@
-//! Finds the unfinished job whose finished dependencies or children take the most space. Eviction spares these.
+//! Finds the job whose finished dependencies or children take the most space. Eviction spares these.
 
 use std::collections::BTreeSet;
 
@@ -11,13 +11,15 @@ const JOBS_MAX: usize = 200;
 /// About how many dependencies are looked up to compare them. Each takes a few microseconds.
 const LOOKUPS_MAX: usize = 4_000;
 
-/// The finished jobs whose results stay in the state because one unfinished job needs them.
+/// The finished jobs whose results stay in the state because one job needs them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PinnedJobs {
     /// The job that needs them.
     pub dependent: JobId,
     /// Whether they are its children, whose results are evicted as a last resort. Otherwise they are its dependencies.
     pub are_children: bool,
+    /// Whether the job has failed. Only a parent or a batch keeps anything then.
+    pub has_failed: bool,
     /// Their number.
     pub count: u64,
     /// Their memory, bytes. They take about as much in a snapshot.
@@ -45,13 +47,15 @@ impl State {
     fn largest_set(&self) -> Option<PinnedJobs> {
         let sets = self.indexes.children.large.iter().take(LOOKUPS_MAX);
         let sets = sets.filter_map(|id| Some((self.jobs.get(id.parent)?, self.child_set(*id)?)));
-        let sets = sets.filter(|(job, set)| !job.state().is_terminal() && !set.is_dropped());
-        let (parent, set) = sets.max_by_key(|(_, set)| set.evictable_bytes())?;
+        let stays = |job: &Job| !job.state().is_terminal() || job.state() == JobState::Failed;
+        let sets = sets.filter(|(job, set)| stays(job) && !set.is_dropped());
+        let (parent, set) = sets.max_by_key(|(_, set)| set.finished_bytes())?;
         Some(PinnedJobs {
             dependent: parent.id.clone(),
             are_children: true,
-            count: set.completed_rows.into(),
-            memory_bytes: set.evictable_bytes(),
+            has_failed: parent.state() == JobState::Failed,
+            count: (set.completed_rows + set.counts.unsuccessful()).into(),
+            memory_bytes: set.finished_bytes(),
             stored_bytes: 0,
         })
     }
@@ -72,6 +76,7 @@ impl State {
         let mut pins = PinnedJobs {
             dependent: job.id.clone(),
             are_children: false,
+            has_failed: false,
             count: 0,
             memory_bytes: 0,
             stored_bytes: 0,

@@ -15,10 +15,11 @@ use std::{
 };
 
 use crate::{
-    AddedJob, ChildRow, Claim, CommandReply, ConditionState, Edit, EditedField, Family, GroupName,
-    Job, JobId, KEY_BYTES_MAX, MergedAdd, MergedId, Need, Needs, Notes, OperationRecord, QueueName,
-    QueueRecord, Recurrence, RetainedResult, RetentionRecord, RetryPolicy, SavedState, Schedule,
-    ShareName, State, TokenRecord, Version, WorkerRecord, WorkflowState,
+    AddedJob, ChildCounts, ChildRow, Claim, CommandReply, ConditionState, Edit, EditedField,
+    Family, GroupName, Job, JobId, KEY_BYTES_MAX, MergedAdd, MergedId, Need, Needs, Notes,
+    OperationRecord, QueueName, QueueRecord, Recurrence, RetainedResult, RetentionRecord,
+    RetryPolicy, SavedState, Schedule, ShareName, State, TokenRecord, Version, WorkerRecord,
+    WorkflowState,
     index::{indexes::Indexes, ready::ShareKey},
     jobs::shortage::SHORT_ERROR_BYTES,
     model::{
@@ -93,7 +94,7 @@ const REMAINS: StateFootprint = size(170, 41);
 /// With its entries in the indexes of sweeps and of open sets.
 const FAMILY: StateFootprint = size(230, 41);
 const CHILD_SET: StateFootprint = size(198, 108);
-const CHILD_ROW: StateFootprint = size(210, 68);
+const CHILD_ROW: StateFootprint = size(240, 68);
 const LOST_DEPENDENCY: StateFootprint = size(80, 24);
 const QUEUE: StateFootprint = size(650, 174);
 const RETRY_POLICY: StateFootprint = size(150, 48);
@@ -128,7 +129,7 @@ const QUEUE_WITH_READY_JOBS_BYTES: usize = 560;
 const GROUP_BYTES: usize = 150;
 const UNMET_DEPENDENCY_BYTES: usize = 40;
 const NEEDED_JOB_BYTES: usize = 52;
-const LIVE_CHILD_BYTES: usize = 60;
+const LIVE_CHILD_BYTES: usize = 30;
 const SCHEDULE_UNDER_WAY_BYTES: usize = 340;
 /// A worker or a session that holds jobs.
 const HOLDER_BYTES: usize = 280;
@@ -374,6 +375,13 @@ impl ChildSet {
     /// About the memory of the rows with a completed child, bytes.
     pub(crate) fn evictable_bytes(&self) -> u64 {
         self.result_bytes.saturating_add(CHILD_ROW.memory as u64 * u64::from(self.completed_rows))
+    }
+
+    /// The same with the rows of unsuccessful children, which are never evicted.
+    pub(crate) fn finished_bytes(&self) -> u64 {
+        let ChildCounts { failed, cancelled, expired, .. } = self.counts;
+        let rows: u64 = [failed, cancelled, expired].into_iter().map(u64::from).sum();
+        self.evictable_bytes().saturating_add(CHILD_ROW.memory as u64 * rows)
     }
 }
 

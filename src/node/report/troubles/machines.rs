@@ -97,7 +97,8 @@ fn with_pins(problem: Problem, pins: &PinnedJobs, pinned_bytes: u64, way_out: &s
     let (job, jobs, size) =
         (&pins.dependent, count(pins.count, "finished job"), bytes(pinned_bytes));
     let (cause, advice) = if pins.are_children {
-        (format!("Job {job} waits for its children, and keeps {size} of results of {jobs}"), "")
+        let state = if pins.has_failed { "has failed" } else { "waits for its children" };
+        (format!("Job {job} {state}, and keeps {size} of results of {jobs}"), "")
     } else {
         (
             format!(
@@ -107,9 +108,10 @@ fn with_pins(problem: Problem, pins: &PinnedJobs, pinned_bytes: u64, way_out: &s
         )
     };
     let text = format!("{} {cause}.", problem.text);
+    let verb = if pins.has_failed { "discard" } else { "cancel" };
     let mend = format!(
-        "{way_out}, or cancel job {job} ({}) to free those results. In future, store large results elsewhere{advice}.",
-        RemedyCommand::on("cancel", job)
+        "{way_out}, or {verb} job {job} ({}) to free those results. In future, store large results elsewhere{advice}.",
+        RemedyCommand::on(verb, job)
     );
     Problem { text, mend, ..problem }
 }
@@ -370,6 +372,7 @@ mod tests {
             seen.pins = Some(PinnedJobs {
                 dependent,
                 are_children: false,
+                has_failed: false,
                 count: 200,
                 memory_bytes,
                 stored_bytes,

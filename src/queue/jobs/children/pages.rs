@@ -227,13 +227,7 @@ impl State {
         let mut jobs = page.add.jobs.split_off(skipped as usize);
         let mut conditions = std::mem::take(&mut page.add.conditions);
         conditions.drain(..conditions.len().min(skipped as usize));
-        // Otherwise parents and batches could fill a queue, and wait for ever.
-        let exempt = match page.owner {
-            _ if counts.unfinished > 0 => 0,
-            SetOwner::Lease(_) => jobs.len(),
-            SetOwner::Batch(_) => usize::from(set.is_some()),
-        };
-        jobs.truncate(self.fitting(&jobs, exempt)?);
+        jobs.truncate(self.fitting(&jobs, &page.owner, set)?);
         for job in &mut jobs {
             job.tags.insert(PARENT_TAG.to_owned(), page.parent.to_string());
         }
@@ -251,8 +245,30 @@ impl State {
         Ok((queues, children))
     }
 
-    /// How many of the first jobs fit their queues, but at least `exempt`. Fails if none of them does.
-    fn fitting(&self, jobs: &[NewJob], exempt: usize) -> Result<usize, Rejection> {
+    /// How many of a page's first jobs would be skipped or added now. `None` if no queue's limit would cut the page.
+    pub fn page_capacity(&self, page: &AddChildren) -> Option<usize> {
+        if self.indexes.bounds.on_adds.is_empty() {
+            return None;
+        }
+        let Ok(Target::Set(id)) = self.target_of(page) else { return None };
+        let skipped = (self.child_set(id)?.counts.added - page.offset) as usize;
+        let fitting = self.fitting(&page.add.jobs[skipped..], &page.owner, Some(id)).unwrap_or(0);
+        Some(skipped + fitting).filter(|count| *count < page.add.jobs.len())
+    }
+
+    /// How many of the first jobs fit their queues. Fails if none of them does.
+    fn fitting(
+        &self,
+        jobs: &[NewJob],
+        owner: &SetOwner,
+        set: Option<SetId>,
+    ) -> Result<usize, Rejection> {
+        // Otherwise parents and batches could fill a queue, and wait for ever.
+        let exempt = match (owner, set.and_then(|id| self.child_set(id))) {
+            (_, Some(set)) if set.counts.unfinished > 0 => 0,
+            (SetOwner::Lease(_), _) => jobs.len(),
+            (SetOwner::Batch(_), set) => usize::from(set.is_some()),
+        };
         let mut rooms = BTreeMap::new();
         for (position, job) in jobs.iter().enumerate() {
             let room = rooms.entry(&job.queue).or_insert_with(|| self.room(&job.queue));

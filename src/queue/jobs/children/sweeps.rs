@@ -2,8 +2,11 @@
 
 use crate::{
     Change, CommandReply, Dependencies, JobNumber, JobState, SetId, State,
-    model::children::{ChildSet, Sweep},
+    model::children::{ChildSet, LARGE_SET_BYTES, Sweep},
 };
+
+/// How many parents one search for a small set visits.
+const PARENTS_SEARCHED: usize = 2000;
 
 impl State {
     /// Takes a step of a sweep that cancels jobs. These come before dependents, so that a callback follows the last child.
@@ -84,15 +87,41 @@ impl State {
         let mut best = None;
         for id in &self.indexes.children.large {
             let set = self.child_set(*id)?;
+            if set.evictable_bytes() <= LARGE_SET_BYTES {
+                continue;
+            }
             if set.is_dropped() || set.has_sweep(Sweep::Evict) {
                 return None;
             }
-            let is_done = self.state_now(self.job_numbered(id.parent)).is_terminal()
-                && !self.is_needed(id.parent);
+            let is_done = self.is_done(id.parent);
             if set.sweep.is_none() && (is_done || is_urgent) {
                 best = best.max(Some((is_done, set.evictable_bytes(), *id)));
             }
         }
         best.map(|(.., id)| id)
+    }
+
+    /// The next smaller set with completed rows whose batch has finished, as have its dependents. Failed batches stay for long,
+    /// so their rows add up. Searches a limited number of parents from `cursor`, and moves that on, in a circle.
+    pub fn small_set_to_evict(&self, cursor: &mut JobNumber) -> Option<SetId> {
+        for (parent, family) in self.families.range(*cursor..).take(PARENTS_SEARCHED) {
+            *cursor = JobNumber(parent.0 + 1);
+            let set = &family.sets[0];
+            if family.is_batch
+                && set.completed_rows > 0
+                && set.sweep.is_none()
+                && self.is_done(*parent)
+            {
+                return Some(SetId { parent: *parent, rev: set.rev });
+            }
+        }
+        if self.families.get_next(cursor).is_none() {
+            *cursor = JobNumber::default();
+        }
+        None
+    }
+
+    fn is_done(&self, parent: JobNumber) -> bool {
+        self.state_now(self.job_numbered(parent)).is_terminal() && !self.is_needed(parent)
     }
 }

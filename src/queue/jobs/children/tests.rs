@@ -477,10 +477,12 @@ fn a_shortage_postpones_new_parents_while_others_wait_for_children() {
     bench.add(job_in("other", "default", "mail", 50)).unwrap();
     let is_postponed = |bench: &Fixture, id| bench.state.postponement_ms(&id_of(id)).is_some();
     assert_eq!(["a", "other", "p0"].map(|id| is_postponed(&bench, id)), [true, false, false]);
-    let mut delay_ms = 0;
-    for _ in 0..40 {
+    let (mut delay_ms, mut age_ms) = (0, 0);
+    for _ in 0..60 {
         let holding = held(&bench.claim_in("default"));
         delay_ms = delay_ms.max(bench.state.postponement_ms(&holding.job).unwrap());
+        assert!(delay_ms <= 2000 + age_ms / 2, "{delay_ms} after {age_ms}");
+        age_ms += delay_ms;
         bench.run_all([ReleaseWithDetails::undelivered(holding, delay_ms).command(VERSION)]);
         bench.pass(delay_ms);
     }

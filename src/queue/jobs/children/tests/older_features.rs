@@ -188,6 +188,7 @@ fn a_full_queue_takes_a_prefix_but_never_stops_a_set_without_unfinished_children
     bench.configure("kids", |it| it.set.max_jobs = Patch::Set(2));
     assert_eq!(bench.added(of_batch(5, 0..5)), 2);
     assert!(is_full(bench.run(of_batch(5, 2..5).into())));
+    assert_eq!(bench.state.page_capacity(&of_batch(5, 1..5)), Some(1));
     bench.fail_child();
     bench.fail_child();
     bench.configure("kids", |it| it.set.max_bytes = Patch::Set(1));
@@ -240,6 +241,24 @@ fn eviction_takes_the_completed_rows_of_a_large_set_and_last_those_that_are_need
         (vec![(true, false), (true, false), (false, true)], [0, 2, 1])
     );
     assert!(bench.state.weight() + 1_200_000 < weight);
+}
+
+#[test]
+fn a_small_failed_batch_is_evicted_and_a_large_one_is_named() {
+    let (mut bench, mut cursor) = (batch(6000), JobNumber(0));
+    bench.succeed("1");
+    assert_eq!(bench.state.small_set_to_evict(&mut cursor), None);
+    bench.act(Action::PurgeQueue("kids".parse().unwrap())).unwrap();
+    bench.catch_up(0);
+    assert_eq!(bench.state.set_to_evict(true), None);
+    let id = bench.state.small_set_to_evict(&mut cursor).unwrap();
+    bench.run_all([Command::EvictRows(id)]);
+    bench.catch_up(0);
+    let pins = bench.state.largest_pins().unwrap();
+    assert_eq!((pins.dependent.as_str(), pins.has_failed, pins.count), ("a", true, 5999));
+    bench.act(Action::DiscardJob(id_of("a"))).unwrap();
+    bench.catch_up(0);
+    assert!(bench.has_no_sets() && bench.state.indexes.children.large.is_empty());
 }
 
 #[test]
