@@ -245,7 +245,7 @@ pub struct GrantedWork {
     /// The user, tenant or campaign that the job belongs to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub share: Option<ShareName>,
-    /// With `dependencies` in the claim: the jobs in `depends_on` that are still known.
+    /// With `dependencies` in the claim: the jobs in `depends_on`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dependencies: Option<Vec<Dependency>>,
 }

@@ -58,6 +58,7 @@ fn a_failed_batch_is_retried_and_then_starts_its_callback() {
     let row = queue(&user, "children b --state failed,expired");
     assert!(row.starts_with("1 ") && row.ends_with(" failed") && !row.contains('\n'), "{row}");
     assert!(queue(&user, "children b -o table").contains("no stock"));
+    assert!(queue(&user, "why b").contains("1 of its 3 children at items didn't complete"));
 
     user.write("fixed", "");
     queue(&user, "retry b");
@@ -65,8 +66,17 @@ fn a_failed_batch_is_retried_and_then_starts_its_callback() {
     job_when(&user, "completed");
     assert_eq!(queue(&user, &format!("{add} --wait")), "b");
     assert_eq!(read(&user, "ran"), "1020");
+    assert!(run(&user, &add.replace("kids", "other")).stderr(4).contains("id_conflict"));
     write_items(&user, [1, 0, 3]);
     assert!(run(&user, "add kids --file items --batch b").stderr(4).contains("id_conflict"));
+}
+
+#[test]
+fn a_batch_can_create_a_private_queue() {
+    let (user, _server) = user_and_server();
+    write_items(&user, [1, 2]);
+    queue(&user, "add train --private --file items --batch b");
+    assert_eq!(json_of(&user, "queues train")["private"], true);
 }
 
 #[test]

@@ -452,6 +452,20 @@ def test_an_interrupted_batch_continues_without_duplicates(server, client, elsew
     wire.refusals.clear()
     client.start_batch(jobs, id="a")
     assert [it.payload for it in client.list(queue=elsewhere, type="default")] == list(range(5))
+    with pytest.raises(quorate.IdConflict, match="same queues"):
+        client.start_batch([it | {"queue": "corrected"} for it in jobs], id="a")
+
+
+def test_a_workflow_can_return_counts_but_not_children(echo, workflow, working):
+    @workflow
+    def parent(counts):
+        done = quorate.current_job().gather("all", [echo.job(1)])
+        return done.counts() if counts else done
+
+    with working():
+        assert parent.add(True).result(20)["completed"] == 1
+        with pytest.raises((quorate.JobEnded, quorate.Refuse), match="return a list of their `results"):
+            parent.add(False).result(20)
 
 
 def test_a_batch_outlasts_the_timeout_in_a_full_queue(server, client, elsewhere, monkeypatch):

@@ -4,6 +4,7 @@ import { platform } from "#platform";
 
 import { AddedTask, type Added } from "./added.js";
 import { withoutFalseGroup, type ChildJob, type TaskJobOptions } from "./child-items.js";
+import { ChildReader } from "./children.js";
 import { currentJob, type Claimed } from "./claimed.js";
 import { checkSettings, Client, CLIENT_OPTIONS, inlining, type ClientOptions } from "./client.js";
 import { requeueUnread, readWhole, referencesIn, refuseReferences } from "./dependencies.js";
@@ -311,6 +312,7 @@ export class App {
     const work = async (): Promise<void> => {
       const { work } = task;
       result = { is: await work(input as never, job) };
+      if (result.is instanceof ChildReader) throw new Refuse(`${type} has returned its children, which end with it; return an array of their \`results()\``);
       if (isGenerator(result.is)) throw new Refuse(`${type} has returned a generator (\`function*\`); use a regular or async function`);
     };
     await this.#hooks.reduceRight<() => Promise<void>>((next, { work: hook }) => async () => { await hook(job, next); }, work)();

@@ -45,15 +45,17 @@ export interface PageResponse {
 export class ChildItems {
   readonly #items: string[] = [];
   readonly #tracer: Tracer | undefined;
+  readonly #isBatch: boolean;
   readonly #hash: ReturnType<typeof platform.newHash> | undefined;
   #digest: Promise<string | undefined> | undefined;
   /** The first item's queue. */
   queue: string | undefined;
 
-  /** Without a digest, a repeat may have other jobs. */
-  constructor(tracer: Tracer | undefined, hasDigest = true) {
+  /** A `call` has no digest, so a repeat may have another job. Only that of a batch covers the queues, which a deploy may change. */
+  constructor(tracer: Tracer | undefined, kind: "call" | "gather" | "batch") {
     this.#tracer = tracer;
-    this.#hash = hasDigest ? platform.newHash() : undefined;
+    this.#isBatch = kind === "batch";
+    this.#hash = kind === "call" ? undefined : platform.newHash();
   }
 
   get total(): number {
@@ -78,7 +80,7 @@ export class ChildItems {
     }
     if (this.total === 0) this.queue = options.queue;
     this.#items.push(JSON.stringify(item));
-    this.#hash?.update(`${type}\n${sortedJson(JSON.parse(JSON.stringify(item["payload"])))}\n`);
+    this.#hash?.update(`${type}\n${sortedJson(JSON.parse(JSON.stringify(item["payload"])))}\n${this.#isBatch ? (options.queue ?? "default") : ""}`);
   }
 
   /** Identifies the types and payloads. No job may be added afterwards. */

@@ -65,7 +65,7 @@ export class Batch<Result = Json> extends Added<ChildCounts> implements Children
 export async function startBatch<Result>(client: BatchClient, jobs: Iterable<NewJob> | AsyncIterable<NewJob>, options: BatchOptions): Promise<Batch<Result>> {
   const { signal, ...fields } = options;
   toApiFields(fields, { id: "work_id", signal: "signal" }, "startBatch");
-  const [batch, items] = [new Batch<Result>(client, options.id ?? newId()), new ChildItems(client.tracer)];
+  const [batch, items] = [new Batch<Result>(client, options.id ?? newId()), new ChildItems(client.tracer, "batch")];
   for await (const job of jobs) {
     items.add(job);
     // A million jobs would block the event loop for many seconds.

@@ -104,7 +104,7 @@ export function receiveRequest(name: string, given: unknown, options: ReceiveOpt
 export function gatherRequest(name: string, jobs: Iterable<NewJob>, options: GatherOptions, tracer: Tracer | undefined): SetRequest {
   checkKeys("gather", options, ["timeoutMs", "allowFailures"]);
   if (!(Symbol.iterator in Object(jobs))) throw new TypeError("gather needs a name and a list of jobs: `job.gather(name, [task.job(input), …])`");
-  const items = new ChildItems(tracer);
+  const items = new ChildItems(tracer, "gather");
   for (const job of jobs) items.add(job);
   return { wait: signalRequest(name, { timeoutMs: options.timeoutMs }), items, allowFailures: options.allowFailures };
 }
@@ -113,7 +113,7 @@ export function gatherRequest(name: string, jobs: Iterable<NewJob>, options: Gat
 export function callRequest(name: string, [child, ...rest]: unknown[], tracer: Tracer | undefined): SetRequest {
   const { job } = Object(child) as { job?: (input: unknown, options: TaskJobOptions) => NewJob };
   if (job === undefined && typeof child !== "object") throw new TypeError("call needs a name and a task: `job.call(name, task, input)`");
-  const [{ timeoutMs, ...options }, items] = [(rest[job ? 1 : 0] ?? {}) as ChildOptions, new ChildItems(tracer, false)];
+  const [{ timeoutMs, ...options }, items] = [(rest[job ? 1 : 0] ?? {}) as ChildOptions, new ChildItems(tracer, "call")];
   items.add(job ? job(rest[0], options) : withoutFalseGroup({ ...(child as NewJob), ...options }));
   return { wait: signalRequest(name, { timeoutMs }), items, isCall: true };
 }

@@ -106,6 +106,7 @@ const PROGRAMS = {
       const summary = await importRows([1, -2, 3], "import");
       assert.deepEqual([summary.isDuplicate, await summary.result(SOON), loaded], [true, ["row 1: negative"], [1, 3]]);
       await assert.rejects(importRows([1, 2, 3], "import"), { code: "id_conflict" });
+      await assert.rejects(app.client.startBatch([1, -2, 3].map((it) => load.job(it, { queue: "other" })), { id: "import" }), { code: "id_conflict" });
       await assert.rejects(importRows([1], summary.id), { code: "id_conflict" });
       const batch = app.client.batch("import");
       assert.deepEqual(await batch.counts(), { total: 3, added: 3, unfinished: 0, completed: 2, failed: 1, cancelled: 0, expired: 0 });
@@ -412,4 +413,9 @@ describe("on a server", { concurrency: 4 }, () => {
     const { app } = setUp(context, { intercept: () => raise(new ApiError({ code: "not_found", details: { path: "/work/children" } })) });
     await assert.rejects(app.client.startBatch([{}]), /0\.6 or later/);
   });
+});
+
+test("a workflow can't return its children", async (context) => {
+  const { start, double } = setUp(context);
+  await assert.rejects((await start((job) => job.gather("all", [double.job(1)]))).result(SOON), /return an array of their `results/);
 });

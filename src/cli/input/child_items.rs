@@ -44,12 +44,19 @@ pub(crate) struct ChildItems {
 
 impl ChildItems {
     /// Reads a whole file or pipe. A thread does that, so that a signal can end the command meanwhile.
-    pub(crate) async fn read(file: &Path, defaults: JobDefaults) -> Result<Self, Failure> {
+    ///
+    /// Only a batch's digest covers the queues, because a deploy may change those of a waiting workflow's children.
+    pub(crate) async fn read(
+        file: &Path,
+        defaults: JobDefaults,
+        is_batch: bool,
+    ) -> Result<Self, Failure> {
         let (source, length) = job_file::open(file)?;
         let (progress, file) = (job_file::progress_bar(length), file.to_owned());
         let (sender, receiver) = oneshot::channel();
         thread::spawn(move || {
-            let items = Self::spool(progress.wrap_read(source), &file, &defaults, &progress);
+            let items =
+                Self::spool(progress.wrap_read(source), &file, &defaults, is_batch, &progress);
             progress.finish_and_clear();
             drop(sender.send(items));
         });
@@ -60,6 +67,7 @@ impl ChildItems {
         source: impl io::Read + Send + 'static,
         file: &Path,
         defaults: &JobDefaults,
+        is_batch: bool,
         progress: &ProgressBar,
     ) -> Result<Self, Failure> {
         let mut jobs = job_file::jobs_of(source, file, progress)?;
@@ -77,6 +85,9 @@ impl ChildItems {
             for part in [work_type, "\n", job.payload.as_deref().map_or("{}", RawValue::get), "\n"]
             {
                 hash.update(part);
+            }
+            if is_batch {
+                hash.update(job.queue.as_ref().map_or(NAME_DEFAULT, QueueName::as_str));
             }
             text.clear();
             serde_json::to_writer(&mut text, &job).expect("it is a map with text keys");

@@ -152,7 +152,7 @@ impl AddArgs {
             let defaults =
                 JobDefaults { queue: self.queue.or(self.named_queue), is_private: self.private };
             if let Some(id) = self.batch {
-                let items = ChildItems::read(&file, defaults).await?.into();
+                let items = ChildItems::read(&file, defaults, true).await?.into();
                 return JobBatch { session, id, items }.run(self.wait).await;
             }
             if self.wait.is_some() {

@@ -1,6 +1,6 @@
 //! `queue add --batch`: adds a file of jobs as the children of one job, and waits for them.
 
-use std::{sync::Arc, time::Duration};
+use std::{fmt::Display, sync::Arc, time::Duration};
 
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use tokio::{task::spawn_blocking, time::Instant};
@@ -52,7 +52,15 @@ impl JobBatch<'_> {
     async fn add(&self) -> Result<Answer<AddChildrenResponse>, Failure> {
         let Self { session, id, items } = self;
         let mut page = ChildPage { queue: items.queue.clone(), ..items.empty_page(id.clone()) };
-        let mut response = session.client.add_children(&page).await.map_err(cannot_start)?;
+        // Without its first item, the batch would make a new queue public. A full queue isn't new.
+        let first = items.page_at(0)?.into_iter().next();
+        page.items.extend(first.filter(|item| item.get().contains(r#""private":true"#)));
+        let mut response = session.client.add_children(&page).await;
+        if matches!(&response, Err(ClientError::Api(error)) if error.code == Code::QueueFull) {
+            page.items.clear();
+            response = session.client.add_children(&page).await;
+        }
+        let mut response = response.map_err(cannot_start)?;
         let progress = self.progress_bar("added").with_position(response.value.added.into());
         let mut next = None;
         while response.value.added < items.total {
@@ -66,6 +74,9 @@ impl JobBatch<'_> {
             let prepared = spawn_blocking(move || items.page_at(end));
             response = self.send(&page, &progress).await.map_err(|it| self.explained(&page, it))?;
             progress.set_position(response.value.added.into());
+            if response.value.added < end {
+                note_waiting(&progress, &"a queue has reached its limits");
+            }
             next = Some((end, prepared.await));
         }
         Ok(response)
@@ -90,10 +101,7 @@ impl JobBatch<'_> {
             if !counts.map_or(!error.is_shortage(), |it| it.unfinished > 0 || earlier != counts) {
                 return Err(error);
             }
-            if progress.message() != WAITING {
-                progress.set_message(WAITING);
-                progress.suspend(|| print_stderr(&format!("note: waiting for space: {error}\n")));
-            }
+            note_waiting(progress, &error);
             earlier = counts;
         }
     }
@@ -102,11 +110,11 @@ impl JobBatch<'_> {
     fn explained(&self, page: &ChildPage, error: ClientError) -> Failure {
         let Self { id, items, .. } = self;
         let (added, total) = (page.offset, items.total);
+        let is_final = matches!(&error, ClientError::Api(it) if matches!(it.code, Code::WrongState | Code::InvalidArgument | Code::IdConflict | Code::Forbidden));
+        let advice = if is_final { "" } else { ". The same command continues it" };
         let failure =
             items.failure_of(page, error).with("added", added).with("work_id", id.as_str());
-        failure.map_message(|why| {
-            format!("{why}\nbatch {id} has {added} of {total} jobs. The same command continues it")
-        })
+        failure.map_message(|why| format!("{why}\nbatch {id} has {added} of {total} jobs{advice}"))
     }
 
     async fn wait(&self, wait: Duration) -> Result<Exit, Failure> {
@@ -147,6 +155,14 @@ impl JobBatch<'_> {
             .with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
             .with_message(message)
             .with_finish(ProgressFinish::AndClear)
+    }
+}
+
+/// Says once why the jobs are added more slowly.
+fn note_waiting(progress: &ProgressBar, reason: &dyn Display) {
+    if progress.message() != WAITING {
+        progress.set_message(WAITING);
+        progress.suspend(|| print_stderr(&format!("note: waiting for space: {reason}\n")));
     }
 }
 

@@ -77,7 +77,7 @@ pub(super) async fn show(
 }
 
 fn has_removed_result(job: &Job) -> bool {
-    job.tombstone && job.state == JobState::Completed
+    job.tombstone && job.state == JobState::Completed && job.result.is_none()
 }
 
 pub(super) fn report(response: &Answer<GetResponse>) -> CommandOutput {

@@ -205,8 +205,8 @@ fn refused_by_saved(job: &JobId, reason: SavedRefusal) -> ApiError {
             error(Code::WrongState, text).with("field", "name")
         }
         SavedRefusal::OtherItems => {
-            let text = "already has these children with another `total` or `digest`. Send the same items in the same order, \
-                        or use another id for a new batch";
+            let text = "already has other items (another `total` or `digest`). Send the same items, in the same order and \
+                        to the same queues, or use another id for a new batch";
             error(Code::IdConflict, text).with("field", "digest")
         }
         SavedRefusal::BatchEnded => {
@@ -226,7 +226,7 @@ fn refused_by_saved(job: &JobId, reason: SavedRefusal) -> ApiError {
             error(Code::WrongState, text)
         }
         SavedRefusal::ForeignChildren => {
-            let text = "has descendants in queues that your access token isn't for, and they would be cancelled too";
+            let text = "has descendants in queues that your access token isn't for, or in over 64 queues. Cancel it with a token for all queues";
             error(Code::Forbidden, text)
         }
         SavedRefusal::IsWaiting => {

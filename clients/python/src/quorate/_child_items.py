@@ -32,8 +32,11 @@ _FORBIDDEN = {
 class ChildItems:
     """Checks all items before the first one is sent, and keeps only their JSON."""
 
-    def __init__(self, jobs: Iterable[Mapping[str, Any]], tracers: Iterable[Tracer], *, has_digest: bool = True) -> None:
+    def __init__(
+        self, jobs: Iterable[Mapping[str, Any]], tracers: Iterable[Tracer], *, has_digest: bool = True, is_batch: bool = False
+    ) -> None:
         self._items: list[bytes] = []
+        self._is_batch = is_batch
         self._hash, self._trace = hashlib.sha256() if has_digest else None, with_trace_tags({}, tracers)
         #: The options of the last item that was validated.
         self._checked: dict[str, Any] | None = None
@@ -51,7 +54,7 @@ class ChildItems:
 
     @property
     def digest(self) -> str | None:
-        """Identifies the items' types and payloads."""
+        """Identifies the items' types and payloads, and a batch's queues. A deploy may change those of a waiting workflow."""
         return None if self._hash is None else self._hash.hexdigest()[:32]
 
     def add(self, job: Mapping[str, Any]) -> None:
@@ -64,6 +67,8 @@ class ChildItems:
             self._checked = options
         if self._hash is not None:
             self._hash.update(f"{body.get('work_type', 'default')}\n{_sorted_json(body['payload'])}\n".encode())
+            if self._is_batch:
+                self._hash.update(body.get("queue", "default").encode())
         self.codecs.append(getattr(job, "_codec", None))
         self.queue = self.queue or body.get("queue", "default")
 

@@ -274,7 +274,7 @@ class AsyncClient:
 
         The same call with the same `id` continues an interrupted batch. Raises `IdConflict` if its items differ.
         """
-        items = ChildItems((), self._tracers.values())
+        items = ChildItems((), self._tracers.values(), is_batch=True)
         for job in jobs:
             items.add(job)
             if items.total % 1000 == 0:  # A million items would block an event loop for many seconds.

@@ -13,12 +13,14 @@ import warnings
 from collections import Counter
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from dataclasses import asdict
 from importlib import import_module
 from inspect import Parameter
 from typing import Any, Generic, ParamSpec, Protocol, Self, TypeVar, Unpack, cast, overload
 
 from . import _testing
 from ._child_items import PARENT_TAG
+from ._child_outcomes import AsyncChildren, Children
 from ._context import _current, running_job
 from ._definitions import HookRegistry, ModuleLoad, is_same, name_of, variables_of_main
 from ._dependencies import REFERENCE, dependencies, filled, items_of, load, references, send_around
@@ -40,7 +42,7 @@ from ._tracing import Tracer, with_trace_tags
 from ._validation import problem_of
 from ._values import ValueCodec
 from .aio import AsyncClient
-from .children import JobDescription
+from .children import Counts, JobDescription
 from .client import Added, Claimed, Client
 from .errors import Refuse
 from .jobs import Ability, Job, JobOptions, Seconds, check_ability, merged_options, milliseconds
@@ -343,11 +345,13 @@ class Task(Generic[P, R, C]):
         return await (surround_async(hooks, job, work) if hooks else work())
 
     def _ran(self, value: Any) -> Any:
-        """Return a function's result. Raises `Refuse` if a decorator has hidden a `yield`, and no line has run."""
+        """Return a function's result. Raises `Refuse` if a decorator has hidden a `yield`, or if it is only a handle."""
         if inspect.isasyncgen(value) or (inspect.isgenerator(value) and value.gi_code.co_name != "<genexpr>"):
             advice = "remove it. To return `results()`, collect them in a list"
             raise Refuse(f"{self.type} returned a generator and did no work, because its function has a `yield`; {advice}")
-        return value
+        if type(value) in (Children, AsyncChildren):
+            raise Refuse(f"{self.type} returned its children, which end with it; return a list of their `results()`")
+        return asdict(value) if isinstance(value, Counts) and not self._values("return").converts else value
 
 
 async def _check_result(job: AsyncClaimed, value: Any) -> None:

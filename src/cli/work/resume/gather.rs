@@ -91,7 +91,7 @@ impl GatherArgs {
         let (job, name) = (&wait.job, &self.name);
         // The call begins after its input has ended, so that it follows a step that writes this input.
         let defaults = JobDefaults { queue: self.queue.clone(), is_private: false };
-        let items = ChildItems::read(&self.file, defaults).await.map_err(|failure| {
+        let items = ChildItems::read(&self.file, defaults, false).await.map_err(|failure| {
             let message = format!("`{name}` can't read its jobs: {}", failure.message());
             if failure.is("files") { failure } else { Failure::usage(message) }
         })?;

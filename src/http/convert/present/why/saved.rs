@@ -67,10 +67,23 @@ pub(super) fn children(
     )
 }
 
-/// The latest failed steps, and the messages and signals that the job hasn't read, perhaps because of a typo.
+/// The latest failed steps and children, and the messages and signals that the job hasn't read, perhaps because of a typo.
 pub(crate) fn reasons(waits: &WaitExplanation, saved: &SavedView) -> Vec<Reason> {
     let latest = saved.errors().skip(saved.errors().count().saturating_sub(NAMED_MAX));
     let mut reasons: Vec<_> = latest.map(|it| failed_step(waits, &it)).collect();
+    if let Some((name, counts)) = saved.newest_set()
+        && waits.state.is_terminal()
+        && let count @ 1.. = counts.unsuccessful()
+    {
+        let command = |verb| RemedyCommand::on(verb, &waits.job);
+        let text = format!(
+            "{count} of its {} children at {name} didn't complete; list them with {}, and run them again with {}",
+            counts.total,
+            command("children").flag("--state failed,cancelled,expired"),
+            command("retry")
+        );
+        reasons.push(other("unsuccessful_children", text));
+    }
     if let count @ 1.. = saved.messages().len() {
         let topics = list(saved.messages().iter().map(|it| &it.topic));
         let noun = if count == 1 { "message" } else { "messages" };
