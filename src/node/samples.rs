@@ -493,7 +493,7 @@ fn commands_since_7() -> [Command; 10] {
     ]
 }
 
-fn commands_since_8() -> [Command; 9] {
+fn commands_since_8() -> [Command; 11] {
     let (name, holding) = (|| "n".parse().unwrap(), || holding("j", 4));
     let wait = queue::Wait {
         holding: holding(),
@@ -545,13 +545,13 @@ fn commands_since_8() -> [Command; 9] {
             total: 2,
             digest: Some("d".into()),
             offset: 1,
-            add: queue::AddWithConditions {
+            add: AddWithConditions {
                 jobs: vec![new_job("k")],
                 conditions: Vec::new(),
                 private: [].into(),
             },
         })),
-        Command::EvictRows(queue::SetId { parent: queue::JobNumber(1), rev: queue::Rev(2) }),
+        Command::EvictRows(queue::SetId { parent: JobNumber(1), rev: Rev(2) }),
     ]
 }
 

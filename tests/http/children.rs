@@ -90,10 +90,10 @@ async fn a_bad_page_names_its_field_and_adds_nothing() {
         ("name", json!({"work_id": "b", "total": 1, "name": "c"})),
         ("digest", json!({"work_id": "b", "total": 1, "digest": "d".repeat(65)})),
         ("queue", json!({"work_id": "j", "token": work["token"], "total": 1, "queue": "q"})),
-        ("work_id", with(json!({"work_id": "x"}))),
-        ("unique", with(json!({"payload": 1, "unique": "k"}))),
-        ("group", with(json!({"group": "g"}))),
-        ("depends_on", with(json!({"depends_on": ["j"]}))),
+        ("items[1].work_id", with(json!({"work_id": "x"}))),
+        ("items[1].unique", with(json!({"payload": 1, "unique": "k"}))),
+        ("items[1].group", with(json!({"group": "g"}))),
+        ("items[1].depends_on", with(json!({"depends_on": ["j"]}))),
     ] {
         site.refuses("/work/children", body, field).await;
     }

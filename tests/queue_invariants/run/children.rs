@@ -317,7 +317,9 @@ impl Run {
         let (states, known) = (self.rows_of(parent, set), &self.users.jobs[parent].sets[set]);
         let expected = known.children.iter().zip(&states).map(|(child, state)| {
             let job = child.map(|it| &self.users.jobs[it]);
-            let result = job.filter(|it| it.state == JobState::Completed).map(|it| it.result());
+            let result = job
+                .filter(|it| it.state == JobState::Completed)
+                .map(crate::expectations::Job::result);
             (job.map(|it| (it.add.job.id.clone(), it.queue.name())), *state, result, job.is_none())
         });
         let rows =

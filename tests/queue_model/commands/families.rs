@@ -50,8 +50,10 @@ impl Generator {
     /// No reply names a set, and most ids of children are never added, so both come from the state.
     pub(crate) fn learn_sets(&mut self, state: &State) {
         let parents = self.families.parents.iter().rev().take(8).rev();
-        let sets: Vec<_> =
-            parents.filter_map(|id| state.children(id)).flat_map(|it| it.sets()).collect();
+        let sets: Vec<_> = parents
+            .filter_map(|id| state.children(id))
+            .flat_map(queue::ChildrenView::sets)
+            .collect();
         let rows = sets.iter().flat_map(|set| set.rows(0..u32::MAX, |_| true));
         self.families.children = rows.filter_map(|row| Some(row.job?.0)).collect();
         self.families.sets = sets.iter().map(|set| set.id).collect();
@@ -219,7 +221,7 @@ impl Generator {
             52 => job.tags = [("unique".to_owned(), "k".to_owned())].into(),
             53 => {
                 job.tags =
-                    (0..15 + self.below(2)).map(|it| (it.to_string(), String::new())).collect()
+                    (0..15 + self.below(2)).map(|it| (it.to_string(), String::new())).collect();
             }
             _ => {}
         }

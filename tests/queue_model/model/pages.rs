@@ -188,7 +188,7 @@ impl Model {
             match (self.room(&job.queue, beside().count() as u64, bytes), &page.owner) {
                 (Ok(()), _) => {}
                 (Err(_), SetOwner::Lease(_)) if is_idle => {
-                    self.encounter("parent overfills a queue")
+                    self.encounter("parent overfills a queue");
                 }
                 (Err(_), SetOwner::Batch(_)) if is_idle && set.is_some() && jobs.is_empty() => {
                     self.encounter("batch overfills a queue");

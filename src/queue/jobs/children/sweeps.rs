@@ -46,7 +46,8 @@ impl State {
         self.edit_set(id, |set| set.sweep = Some((sweep, key.1 + 1)));
         match (sweep, end) {
             (Sweep::Cancel | Sweep::Drop, None) => {
-                if !self.clear(child, changes) {
+                let was_purged = self.clear(child, changes);
+                if !was_purged {
                     self.cancel_job(child, changes);
                 }
             }

@@ -341,19 +341,19 @@ fn a_dropped_set_cancels_its_unfinished_children_and_frees_the_others() {
             bench.run_all([Command::Restart(Box::new(Restart {
                 holding: held(grant),
                 value: "1".into(),
-            }))])
+            }))]);
         },
         |bench, grant| {
             _ = bench
                 .fail(grant, Retry::Never)
                 .and_then(|_| bench.act(Action::DiscardJob(id_of("a"))))
-                .unwrap()
+                .unwrap();
         },
         |bench, grant| {
-            _ = bench.fail(grant, Retry::Never).and_then(|_| bench.retry_from(None)).unwrap()
+            _ = bench.fail(grant, Retry::Never).and_then(|_| bench.retry_from(None)).unwrap();
         },
         |bench, grant| {
-            _ = bench.fail(grant, Retry::Never).and_then(|_| bench.retry_from(Some("c"))).unwrap()
+            _ = bench.fail(grant, Retry::Never).and_then(|_| bench.retry_from(Some("c"))).unwrap();
         },
     ];
     for drop in drops {

@@ -56,7 +56,7 @@ fn children_fail_in_place_and_a_parent_retries_them_when_it_moves_back() {
     let mut bench = waiting(1);
     for queue in ["default", "kids"] {
         bench.configure(queue, |it| {
-            it.retries.dead_letters_to = Patch::Set("dead".parse().unwrap())
+            it.retries.dead_letters_to = Patch::Set("dead".parse().unwrap());
         });
     }
     bench.fail_child();

@@ -54,7 +54,7 @@ const CHILDREN: &[Workload] = &[
     ("failed children", |fed| _ = batches(fed, 1, MANY).fail(300, Retry::Never)),
     ("removed children", |fed| remove_children(batches(fed, 1, MANY).complete(0, 0))),
     ("removed children with results", |fed| {
-        remove_children(batches(fed, 1, MANY).complete(1000, 0))
+        remove_children(batches(fed, 1, MANY).complete(1000, 0));
     }),
     ("1,000 sets", |fed| {
         resume(fed, 3, 1000, |n, it| {
