@@ -5,8 +5,9 @@ use std::{
     path::Path,
 };
 
-/// Names that nobody dials: the proxy's in certificates, and the pattern of the names in a handshake.
-const NAMES: [&str; 2] = ["queue.localhost", ".quorate.internal"];
+/// Names that nobody dials: the proxy's in certificates, the pattern of the names in a handshake, a job type and a tag.
+const NAMES: [&str; 4] =
+    ["queue.localhost", ".quorate.internal", "quorate.batch", "quorate.parent"];
 /// A word with a dot is a host, unless it ends as one of the manual's files does.
 const FILES: [&str; 14] = [
     "backup", "csv", "damaged", "gz", "json", "key", "ndjson", "new", "old", "pem", "token",
