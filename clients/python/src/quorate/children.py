@@ -4,10 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
-from typing import TYPE_CHECKING, Any, Generic, Literal, ParamSpec, Protocol, TypeVar, cast
-
-if TYPE_CHECKING:  # It imports the errors, which import this module.
-    from ._values import ValueCodec
+from typing import Any, Generic, Literal, ParamSpec, Protocol, TypeVar, cast
 
 P = ParamSpec("P")
 R_co = TypeVar("R_co", covariant=True)
@@ -15,10 +12,15 @@ R_co = TypeVar("R_co", covariant=True)
 ChildState = Literal["unfinished", "completed", "failed", "cancelled", "expired"]
 
 
+class _Loader(Protocol):
+    def load(self, value: Any) -> Any:
+        """Return the value that some JSON means."""
+
+
 class JobDescription(dict[str, Any], Generic[R_co]):
     """What `task.job(…)` returns: a job's `payload` and options. It also knows the type of the job's result."""
 
-    _codec: ValueCodec | None = None
+    _codec: _Loader | None = None
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Let it cross to another process, as a plain `dict`."""
@@ -69,7 +71,7 @@ class Outcome(Generic[R_co]):
     #: Why its result is missing, with the name of the limit.
     omitted_reason: str | None = None
     _result: Any = field(default=None, repr=False)
-    _codec: ValueCodec | None = field(default=None, repr=False, compare=False)
+    _codec: _Loader | None = field(default=None, repr=False, compare=False)
 
     @property
     def omitted(self) -> bool:
