@@ -1,6 +1,5 @@
 // Results that didn't reach the servers as they were returned. Their own jobs are complete; a job that reads one fails.
 
-import type { Dependency } from "./claimed.js";
 import { Refuse } from "./errors.js";
 import type { Job, Json, State } from "./jobs.js";
 import { roundingOf } from "./rounded-integers.js";
@@ -27,7 +26,7 @@ export function resultRemoved(id: string): string {
 }
 
 /** A dependency whose `result` throws. Copies and JSON have only `omitted`. */
-export function omittedDependency(id: string, state: State, error: string): Dependency {
+export function omittedDependency(id: string, state: State, error: string): { id: string; state: State; omitted: boolean } {
   return Object.defineProperty({ id, state, omitted: true }, "result", { get: () => { throw new Refuse(error); } });
 }
 

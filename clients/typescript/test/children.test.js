@@ -98,8 +98,8 @@ const PROGRAMS = {
     const scan = app.task("scan", (album) => [`${album}-1`, `${album}-2`]);
     const resize = app.task("resize", (image) => `/${image}`);
     const load = app.task("load", (row) => (row < 0 ? raise(new Refuse("negative")) : loaded.push(row) && row));
-    const programs = readFileSync(new URL("../README.md", import.meta.url), "utf8").match(/^(const publish = app|async function importRows)[^]*?(?=```)/gm);
-    const { publish, importRows } = new Function("app", "scan", "resize", "load", `${programs.join("")}; return { publish, importRows };`)(app, scan, resize, load);
+    const programs = readFileSync(new URL("../README.md", import.meta.url), "utf8").match(/^(const publishAlbum = app|async function importRows)[^]*?(?=```)/gm);
+    const { publish, importRows } = new Function("app", "scan", "resize", "load", `${programs.join("")}; return { publish: publishAlbum, importRows };`)(app, scan, resize, load);
     return async () => {
       assert.deepEqual([await (await publish.add("a")).result(SOON), await publish("b")], [["/a-1", "/a-2"], ["/b-1", "/b-2"]]);
       await importRows([1, -2, 3], "import");

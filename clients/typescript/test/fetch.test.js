@@ -30,9 +30,9 @@ test("reading a removed result throws, but an archived job may have returned not
   assert.equal(await new Added(client, "archived", false).result(), undefined);
 });
 
-test("a batch's digest covers types and payloads, as in Node", async (t) => {
+test("a batch's digest covers types, payloads and queues, as in Node", async (t) => {
   const fetch = t.mock.method(globalThis, "fetch", async () => Response.json({ total: 2, added: 2 }));
   await new Client({ addresses }).startBatch([{ type: "a", payload: { z: 1, b: "ü" }, priority: 1 }, {}]);
-  const digest = createHash("sha256").update('a\n{"b":"ü","z":1}\ndefault\nnull\n').digest("hex").slice(0, 32);
+  const digest = createHash("sha256").update('a\n{"b":"ü","z":1}\ndefaultdefault\nnull\ndefault').digest("hex").slice(0, 32);
   assert.equal(JSON.parse(fetch.mock.calls[0].arguments[1].body).digest, digest);
 });
