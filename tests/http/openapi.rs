@@ -259,6 +259,8 @@ async fn the_schemas_of_requests_are_what_the_server_reads() {
             match (path.as_str(), name.as_str()) {
                 ("/queues/name", "dead_letters_after") => body["dead_letters_to"] = json!("dead"),
                 ("/queues/name", "max_attempts") => body["max_age_ms"] = Value::Null,
+                ("/work/children", "name") => body["token"] = json!(1),
+                ("/work/children", "items") => body["total"] = json!(1),
                 ("/work/save", "error") => {
                     (body["workflow"], body["value"]) = (json!(true), Value::Null);
                 }
