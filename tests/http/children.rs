@@ -98,7 +98,7 @@ async fn a_bad_page_names_its_field_and_adds_nothing() {
         site.refuses("/work/children", body, field).await;
     }
     site.post("/work/children", r#"{"work_id": "j", "total": 1}"#).await.failed(409, "id_conflict");
-    assert_eq!(site.get("/work/status").await.json()["total"], 1);
+    assert_eq!(site.get("/work/status").await.json()["total_items"], 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
