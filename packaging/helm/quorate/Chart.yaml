@@ -1,0 +1,6 @@
+apiVersion: v2
+name: quorate
+description: A durable job queue in one binary, replicated with Raft
+type: application
+version: 0.6.0
+appVersion: 0.6.0

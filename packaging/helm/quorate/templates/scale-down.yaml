@@ -1,0 +1,42 @@
+{{- /* A rollback runs the hook as it was rendered for the older revision, so only the script can know whether servers will go. */ -}}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  {{- include "quorate.metadata" (dict "root" . "suffix" "scale-down") | nindent 2 }}
+  annotations:
+    helm.sh/hook: pre-upgrade,pre-rollback
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+spec:
+  backoffLimit: 0
+  # A pod that starts late must not remove voters long after Helm has given up.
+  activeDeadlineSeconds: {{ add .Values.scaleDownTimeoutSeconds 120 }}
+  ttlSecondsAfterFinished: 86400
+  template:
+    metadata:
+      labels:
+        {{- include "quorate.jobLabels" . | nindent 8 }}
+    spec:
+      {{- include "quorate.pod" . | nindent 6 }}
+      automountServiceAccountToken: false
+      restartPolicy: Never
+      containers:
+        - name: remove-voters
+          {{- include "quorate.container" . | nindent 10 }}
+          command:
+            - bash
+            - -c
+            - |
+              {{- .Files.Get "files/scale-down.sh" | trim | nindent 14 }}
+          env:
+            - {name: NAME, value: {{ include "quorate.name" . }}}
+            - {name: REPLICAS, value: "{{ .Values.replicas }}"}
+            - {name: TIMEOUT_SECONDS, value: "{{ int64 .Values.scaleDownTimeoutSeconds }}"}
+            - {name: QUEUE_CLUSTER_KEY_FILE, value: /etc/quorate/key}
+          terminationMessagePolicy: FallbackToLogsOnError
+          resources:
+            requests: {cpu: 50m, memory: 64Mi}
+            limits: {memory: 128Mi}
+          volumeMounts:
+            - {name: cluster-key, mountPath: /etc/quorate, readOnly: true}
+      volumes:
+        {{- include "quorate.keyVolume" . | nindent 8 }}
