@@ -112,6 +112,8 @@ async fn jobs_are_counted_by_queue_and_state() {
         &[
             (r#"queue_jobs{queue="mail",state="pending"}"#, 1.0),
             (r#"queue_jobs{queue="mail",state="claimed"}"#, 1.0),
+            (r#"queue_demand{queue="mail"}"#, 2.0),
+            (r#"queue_demand{queue="late"}"#, 0.0),
             (r#"queue_jobs{queue="mail",state="failed"}"#, 0.0),
             (r#"queue_jobs{queue="late",state="scheduled"}"#, 1.0),
             (r#"queue_oldest_pending_age_seconds{queue="late"}"#, 0.0),

@@ -83,7 +83,7 @@ async fn a_queue_exists_once_an_add_or_a_put_has_named_it() {
         "queue": "r", "paused": false, "max_jobs": null, "max_bytes": null,
         "default_lease_ms": null, "max_attempts": null, "max_leased": null,
         "rate_per_second": null, "jobs": 0, "bytes": 0, "leased": 0, "by_status": {},
-        "oldest_pending_ms": null, "rev": made.json()["rev"],
+        "demand": 0, "oldest_pending_ms": null, "rev": made.json()["rev"],
     });
     assert_eq!(queue(&site, "r").await, empty);
     let listed = site.get("/queues").await.json();

@@ -49,6 +49,7 @@ pub(crate) enum Rule {
     PurgeFreesKey,
     FollowAfterStart,
     ShareLeases,
+    DemandOmitsPausedShares,
     PeriodOutlivesJobs,
     PauseNeedsToken,
     AgeAfterAttempts,
@@ -311,11 +312,12 @@ const RULES: [Rule; 39] = [
 ];
 
 /// The rules that only runs with unique jobs and limits of shares can notice.
-const RULES_WITH_KEYS: [Rule; 6] = [
+const RULES_WITH_KEYS: [Rule; 7] = [
     Rule::MergeIsRemembered,
     Rule::PurgeFreesKey,
     Rule::FollowAfterStart,
     Rule::ShareLeases,
+    Rule::DemandOmitsPausedShares,
     Rule::PeriodOutlivesJobs,
     Rule::PauseNeedsToken,
 ];

@@ -365,7 +365,10 @@ fn register_jobs(
     registry.register("tombstones", help, number(totals.tombstones));
     let (jobs, oldest) =
         (Family::<Labels<2>, Gauge>::default(), Family::<Labels<1>, FloatGauge>::default());
+    let demand = Family::<Labels<1>, Gauge>::default();
     for (queue, totals) in bounded(totals.queues) {
+        let wanted = i64::try_from(totals.demand).unwrap_or(i64::MAX);
+        demand.get_or_create(&[("queue", queue.clone())]).set(wanted);
         for state in JobState::ALL {
             let labels = [("queue", queue.clone()), ("state", state.as_str().to_owned())];
             let count = totals.by_status.get(&state).copied().unwrap_or(0);
@@ -375,6 +378,7 @@ fn register_jobs(
         oldest.get_or_create(&[("queue", queue)]).set(seconds(age_ms));
     }
     registry.register("jobs", "Jobs by queue and state", jobs);
+    registry.register("demand", "Jobs that run, or that more workers could start now", demand);
     let help = "How long the oldest pending job of a queue has been ready; 0 if no job is pending";
     registry.register_with_unit("oldest_pending_age", help, Unit::Seconds, oldest);
 }
@@ -427,6 +431,7 @@ fn bounded(queues: BTreeMap<QueueName, QueueTotals>) -> BTreeMap<String, QueueTo
         for (state, count) in totals.by_status {
             *sum.by_status.entry(state).or_default() += count;
         }
+        sum.demand += totals.demand;
         sum.oldest_pending =
             [sum.oldest_pending, totals.oldest_pending].into_iter().flatten().min();
     }

@@ -5,7 +5,7 @@ use hyper::StatusCode;
 use crate::{
     http::{
         answer::{Failure, Reply, refused},
-        call::{Call, consistency},
+        call::{Call, consistency, foreign_queue},
         convert::{
             command,
             present::{OperationResult, views},
@@ -36,13 +36,17 @@ pub(super) async fn list(call: Call) -> Result<Reply, Failure> {
 
 pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     let name = call.named("queue", QueueName::parse)?;
+    if !call.sees(Some(&name)) {
+        return Err(foreign_queue(name.as_str()).into());
+    }
     let freshness = Freshness::parse(call.query.as_deref())?;
     let ages = call.server.handle.ages();
     let looked = |state: &queue::State| views::queue(state, &name, &ages);
     let view = call.server.handle.read(consistency(freshness), call.hold, looked).await?;
-    let ValueAtRevision { value: Some(queue), rev } = view else {
+    let ValueAtRevision { value: Some(mut queue), rev } = view else {
         return Err(refused(Rejection::QueueNotFound { queue: name }, view.rev));
     };
+    queue.dead_letters_to.take_if(|other| !call.sees(Some(other)));
     Ok(Reply::ok(&QueueResponse { queue, rev }).at(rev).seen(freshness))
 }
 

@@ -5,7 +5,9 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::request::Call;
+use hyper::Method;
+
+use super::{Route, request::Call};
 use crate::{
     http::answer::Failure,
     node::Consistency,
@@ -17,9 +19,10 @@ use crate::{
 };
 
 /// Whether a token for some queues allows this route at all. All other routes concern jobs of all queues.
-pub(crate) fn allows_restricted_tokens(path: &str) -> bool {
+pub(crate) fn allows_restricted_tokens(Route { method, path, .. }: &Route) -> bool {
     // The SQS API checks the queues of its calls itself.
     path.starts_with("/sqs/")
+        || (method == Method::GET && *path == "/queues/{name}")
         || [
             "/aws-key",
             "/openapi.json",
@@ -48,7 +51,7 @@ pub(crate) fn allows_restricted_tokens(path: &str) -> bool {
             "/work/signal",
             "/work/wait",
         ]
-        .contains(&path)
+        .contains(path)
 }
 
 /// The jobs that a command concerns.

@@ -91,7 +91,7 @@ async fn with_token(
     let caller = Caller::with_token(peer, token);
     caller.must_have(route.scopes)?;
     let sees_all = caller.permission().is_none_or(Permission::has_all_queues);
-    if !sees_all && !allows_restricted_tokens(route.path) {
+    if !sees_all && !allows_restricted_tokens(route) {
         return Err(all_queues_needed().into());
     }
     Ok(caller)

@@ -74,6 +74,8 @@ struct QueueLanes {
     shares: BTreeMap<ClaimOrderKey, Box<LaneSet>>,
     /// The positions of the open shares that have lanes, by the needs and the type of the lanes' jobs.
     line: LaneSet,
+    /// The number of jobs of these shares.
+    jobs_in_line: u64,
     /// The memory of the lanes ([`Job::lane_bytes`]).
     bytes: usize,
 }
@@ -224,6 +226,7 @@ impl ReadyJobs {
         let lanes = self.queues.get_or_default(queue);
         let position = ClaimOrderKey::of_turn(inverse_priority, turn);
         let (is_new, new_head) = lanes.shares.entry(position).or_default().insert(job);
+        lanes.jobs_in_line += u64::from(is_new && is_in_line);
         if let Some((None, Some(_))) = new_head {
             if is_in_line {
                 lanes.line.replace(job.needs(), &job.attributes.work_type, (None, Some(position)));
@@ -273,7 +276,10 @@ impl ReadyJobs {
         let Some(lanes) = self.queues.get_mut(queue) else { return };
         let position = ClaimOrderKey::of_turn(inverse_priority, turn);
         let Some(lane) = lanes.shares.get_mut(&position) else { return };
-        if let Some((Some(_), None)) = lane.remove(job) {
+        let before = lane.jobs;
+        let new_head = lane.remove(job);
+        lanes.jobs_in_line -= u64::from(is_in_line && lane.jobs < before);
+        if let Some((Some(_), None)) = new_head {
             if is_in_line {
                 lanes.line.leave(job.needs(), &job.attributes.work_type, position, lane);
                 if let Some((_, before)) = self.served.get(&position) {
@@ -308,6 +314,20 @@ impl ReadyJobs {
     /// The memory of a queue's lanes, bytes.
     pub(crate) fn lanes_bytes_of(&self, queue: &QueueName) -> usize {
         self.queues.get(queue).map_or(0, |lanes| lanes.bytes)
+    }
+
+    /// The numbers of a queue's ready jobs without a share, and with an open one.
+    pub(crate) fn open_jobs(&self, queue: &QueueName) -> (u64, u64) {
+        self.queues.get(queue).map_or((0, 0), |lanes| (lanes.common.jobs, lanes.jobs_in_line))
+    }
+
+    /// The first job and the number of ready jobs for each turn of a queue's shares, whether they are open or closed.
+    pub(crate) fn shared_jobs(
+        &self,
+        queue: &QueueName,
+    ) -> impl ExactSizeIterator<Item = (Option<ClaimOrderKey>, u64)> {
+        let turns = self.queues.get(queue).map(|lanes| lanes.shares.values()).unwrap_or_default();
+        turns.map(|lanes| (lanes.head(), lanes.jobs))
     }
 
     pub(crate) fn has_shares(&self) -> bool {
@@ -383,9 +403,10 @@ impl ReadyJobs {
     pub(crate) fn set_share_open(&mut self, share: &Share, is_open: bool) -> bool {
         let closed = &mut self.closed_shares;
         let has_changed = if is_open { closed.remove(share) } else { closed.insert(share.clone()) };
-        if has_changed && let Some(QueueLanes { shares, line, .. }) = self.queues.get_mut(&share.0)
-        {
+        if has_changed && let Some(lanes) = self.queues.get_mut(&share.0) {
+            let QueueLanes { shares, line, jobs_in_line: jobs, .. } = lanes;
             for (position, lane_set) in positions_of(share, shares, &self.turns) {
+                *jobs = if is_open { *jobs + lane_set.jobs } else { *jobs - lane_set.jobs };
                 if let Some((_, before)) = self.served.remove(&position) {
                     line.move_all(lane_set, (Some(before), Some(position)));
                 }

@@ -160,10 +160,13 @@ impl ShareLoads {
         shares.map(move |share| (queue.clone(), share.clone()))
     }
 
+    fn leased_of(&self, (queue, share): &Share) -> u64 {
+        self.leased.get(queue).and_then(|shares| shares.get(share)).copied().unwrap_or(0)
+    }
+
     /// The queue's limit of leased jobs, if the share has reached it.
-    fn reached_limit(&self, state: &State, (queue, share): &Share) -> Option<u64> {
-        let limit = state.share_limits_of(queue).max_leased?;
-        (*self.leased.get(queue)?.get(share)? >= limit).then_some(limit)
+    fn reached_limit(&self, state: &State, share: &Share) -> Option<u64> {
+        state.share_limits_of(&share.0).max_leased.filter(|limit| self.leased_of(share) >= *limit)
     }
 
     fn is_open(&self, state: &State, share: &Share) -> bool {
@@ -348,6 +351,18 @@ impl State {
         };
         changes.extend(self.set_share_times(&share, left));
         true
+    }
+
+    /// How many jobs of a share its limits allow to start now. `None` if it is paused.
+    pub(crate) fn starts_left(&self, share: &Share) -> Option<u64> {
+        let (limits, times) = (self.share_limits_of(&share.0), self.current_times(share));
+        let leased = self.indexes.share_loads.leased_of(share);
+        let slots = limits.max_leased.map_or(u64::MAX, |limit| limit.saturating_sub(leased));
+        let starts = times.period.map(|(_, left)| left).or(limits.rate);
+        times
+            .paused_until
+            .is_none()
+            .then(|| starts.map_or(slots, |starts| slots.min(starts.into())))
     }
 
     /// The reasons why no job of this job's share can start.

@@ -179,6 +179,7 @@ struct QueueCountsView {
     by_state: StateCounts,
     oldest_pending: Option<WallMs>,
     is_paused: bool,
+    demand: u64,
 }
 
 /// The number of jobs in a queue.
@@ -192,6 +193,8 @@ pub struct QueueTotals {
     pub oldest_pending: Option<WallMs>,
     /// Whether the queue is paused.
     pub is_paused: bool,
+    /// How many jobs could run at once: the leased ones and those that could start, within the queue's limits.
+    pub demand: u64,
 }
 
 /// The jobs that a worker holds.
@@ -551,8 +554,10 @@ impl State {
         let counts = self.indexes.counts.queues.get(&record.name);
         let oldest = counts.and_then(|counts| counts.unfinished.first_pending());
         let oldest = oldest.map(|number| self.job_numbered(number));
+        let by_state = counts.map_or_else(StateCounts::default, |counts| counts.by_state);
         QueueCountsView {
-            by_state: counts.map_or_else(StateCounts::default, |counts| counts.by_state),
+            by_state,
+            demand: self.demand(record, by_state.leased()),
             oldest_pending: oldest.map(|job| job.phase.pending_since().unwrap_or(job.added_at)),
             is_paused: record.settings.is_paused,
         }
@@ -620,12 +625,13 @@ impl Totals {
 
 impl QueueCountsView {
     fn totals(self) -> QueueTotals {
-        let Self { by_state, oldest_pending, is_paused } = self;
+        let Self { by_state, oldest_pending, is_paused, demand } = self;
         QueueTotals {
             by_status: by_state.present(),
             unfinished: by_state.unfinished(),
             oldest_pending,
             is_paused,
+            demand,
         }
     }
 }

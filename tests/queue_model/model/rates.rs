@@ -19,6 +19,10 @@ impl Period {
     pub(super) fn is_spent(&self) -> bool {
         self.starts >= self.rate
     }
+
+    pub(super) fn starts_left(&self) -> u32 {
+        self.rate.saturating_sub(self.starts)
+    }
 }
 
 impl Model {

@@ -30,7 +30,7 @@ impl Model {
     }
 
     /// A purged job keeps its slot until it is cleared.
-    fn leases_of(&self, share: &Share) -> u64 {
+    pub(super) fn leases_of(&self, share: &Share) -> u64 {
         self.jobs.iter().filter(|job| job.is_of(share) && leased(job.phase)).count() as u64
     }
 

@@ -183,7 +183,34 @@ impl Model {
                 totals.oldest_pending = Some(WallMs(job.pending_since.unwrap_or(job.added_at)));
             }
         }
-        totals
+        QueueTotals { demand: self.demand(name), ..totals }
+    }
+
+    /// Starts one ready job after another, in thought, while the limits allow it.
+    fn demand(&self, name: &QueueName) -> u64 {
+        let (settings, limits) = (self.settings(name), self.share_limits(name));
+        let of_queue = || (0..self.jobs.len()).filter(|at| self.jobs[*at].new.queue == *name);
+        let is_leased = |at: &usize| {
+            matches!(self.jobs[*at].state_seen(), JobState::Claimed | JobState::Running)
+        };
+        let (mut started, mut is_any_waiting) = (Vec::new(), false);
+        for at in of_queue().filter(|at| !settings.is_paused && self.is_ready(*at)) {
+            let share = self.jobs[at].share();
+            let mut fits = settings.rate_per_second.is_none_or(|it| started.len() < it as usize);
+            if let Some(key) = &share {
+                if self.pauses.contains_key(key) && self.follows(Rule::DemandOmitsPausedShares) {
+                    continue;
+                }
+                let before = started.iter().filter(|other| **other == share).count() as u64;
+                let left = self.current_period(key).map(|it| it.starts_left()).or(limits.rate);
+                fits &= limits.max_leased.is_none_or(|most| self.leases_of(key) + before < most)
+                    && left.is_none_or(|left| before < u64::from(left));
+            }
+            is_any_waiting = true;
+            started.extend(fits.then_some(share));
+        }
+        let demand = (of_queue().filter(is_leased).count() + started.len()) as u64;
+        demand.max(is_any_waiting.into()).min(settings.max_leased.unwrap_or(u64::MAX))
     }
 
     pub(crate) fn queue(&self, name: &QueueName) -> Option<QueueView> {

@@ -252,6 +252,7 @@ fn queue_shown(view: QueueView, oldest_pending_ms: Option<u64>) -> Queue {
         jobs: totals.unfinished,
         bytes: view.bytes,
         leased: in_state(JobState::Claimed) + in_state(JobState::Running),
+        demand: Some(totals.demand),
         oldest_pending_ms,
         by_status: totals.by_status,
     }

@@ -16,6 +16,8 @@ use crate::{
 pub(super) struct LaneSet {
     plain: LanesByType,
     by_needs: BTreeMap<Arc<Needs>, LanesByType>,
+    /// The number of jobs; 0 in the sets that contain heads or positions.
+    pub(super) jobs: u64,
 }
 
 /// The lanes of each type, and the heads of all lanes. In the sets above the queues, the lanes contain only heads.
@@ -60,6 +62,7 @@ impl LaneSet {
         if is_head {
             replace(&mut row.heads, head, Some(rank));
         }
+        self.jobs += u64::from(is_new);
         (is_new, is_head.then_some((head, Some(rank))))
     }
 
@@ -71,7 +74,7 @@ impl LaneSet {
         };
         let lane = row.by_type.get_mut(&job.attributes.work_type)?;
         let head = lane.first().map(ClaimOrderKey);
-        lane.remove(job.rank().0);
+        self.jobs -= u64::from(lane.remove(job.rank().0));
         let next = lane.first().map(ClaimOrderKey);
         if next.is_none() {
             row.by_type.remove(&job.attributes.work_type);
