@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     Action, BulkAction, CallEffect, Command, CommandReply, Conditions, Fail, NewJob, Retry,
-    SaveTarget, State, UNIQUE_BYTES_MAX, UNIQUE_TAG, is_simple_key,
+    SaveTarget, Scope, State, UNIQUE_BYTES_MAX, UNIQUE_TAG, is_simple_key,
 };
 
 /// The newest version of the rules that this build knows. Raise it whenever the rules reply to any command differently, keep
@@ -36,6 +36,7 @@ impl Version {
     /// Queues can be provisional. A retry keeps a job's delay, a bulk retry can unblock retried jobs, a move can't deadlock a
     /// group, and a job records when it became pending. There are workflows, signals have their own limits, and saved
     /// progress restarts the age of a job that is interrupted. Workers announce themselves. Jobs can have children.
+    /// Tokens can have the scope `backup`.
     pub const EIGHTH: Self = Self(8);
 
     /// Checks that this build can follow this version.
@@ -187,6 +188,7 @@ impl Action {
     fn since(&self) -> u32 {
         match self {
             Self::CreateProvisionalQueue(_) | Self::SetRetention(_) => 8,
+            Self::CreateToken(it) if it.permission.scopes.contains(&Scope::Backup) => 8,
             Self::RetryIgnoringDependencies(_) | Self::MoveBack { .. } | Self::RetryFrom { .. } => {
                 7
             }

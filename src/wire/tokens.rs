@@ -57,7 +57,7 @@ impl CreateTokenRequest {
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
         let mut fields = Fields::of_body(body)?;
         let name = fields.name("name", TokenName::parse)?;
-        let wanted = "a list of `read`, `add`, `claim`, `manage`, `work` and `admin`";
+        let wanted = "a list of `read`, `add`, `claim`, `manage`, `work`, `admin` and `backup`";
         let request = Self {
             name: name.ok_or_else(|| missing("name", "a name for the token"))?,
             scopes: fields.value("scopes", wanted)?.unwrap_or_default(),
@@ -71,6 +71,12 @@ impl CreateTokenRequest {
             request_id: fields.request_id()?,
         };
         fields.finish_of::<Self>()?;
+        if request.scopes.contains(&Scope::Backup) && !request.queues.is_empty() {
+            return Err(ApiError::invalid(
+                "queues",
+                "can't limit a token for `backup`, because a backup has all queues",
+            ));
+        }
         if request.scopes.is_empty() {
             return Err(missing("scopes", "what the token allows, such as [\"work\"]"));
         }

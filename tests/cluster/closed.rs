@@ -235,6 +235,19 @@ fn bench_names_a_missing_scope_and_counts_the_servers_that_it_measures() {
     assert_eq!(closed.queue(1, None, &["queues"]), "");
 }
 
+#[test]
+fn a_backup_token_is_enough_for_queue_backup() {
+    let closed = ClosedCluster::start();
+    closed.queue(0, None, &["add"]);
+    let token = closed.token("nightly", &["--scope", "backup"]);
+    let file = closed.cluster.directory.path().join("nightly.backup");
+    let output =
+        closed.try_queue(1, Some(&token), &["backup", file.to_str().unwrap(), "-o", "json"]);
+    assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
+    assert_eq!(serde_json::from_slice::<Value>(&output.stdout).unwrap()["jobs"], 1);
+    assert_eq!(closed.try_queue(1, Some(&token), &["list"]).status.code(), Some(6));
+}
+
 // The scopes of each call are those that the server publishes; `tests/http/tokens.rs` compares them with a table.
 #[test]
 #[ignore = "slow"]
@@ -247,6 +260,7 @@ fn each_call_is_open_to_exactly_the_tokens_that_it_names() {
         let some = closed.token(&format!("{scope}-mail"), &["--scope", scope, "--queue", "mail*"]);
         tokens.push((scope, false, some));
     }
+    tokens.push(("backup", true, closed.token("backup", &["--scope", "backup"])));
     let unknown = format!("q1_{}_{}", key.pin(), "0".repeat(48));
     let document = closed.get(1, "/openapi.json", operator);
     let paths = document["paths"].as_object().unwrap();
@@ -284,7 +298,9 @@ fn each_call_is_open_to_exactly_the_tokens_that_it_names() {
                 let includes =
                     |wanted: &Value| wanted == scope || (wanted == "read" && *scope == "work");
                 let is_allowed = (*scope == "admin" || scopes.iter().any(includes))
-                    && (*has_all_queues || OF_SINGLE_JOBS.split(' ').any(|it| it == path));
+                    && (*has_all_queues
+                        || first == "GET /queues/name"
+                        || OF_SINGLE_JOBS.split(' ').any(|it| it == path));
                 let cell = format!("{first} for {scope}, all queues: {has_all_queues}");
                 assert_eq!(status(Some(token)), expected(is_allowed, 403), "{cell}");
             }

@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 
 use crate::support::{Reply, Setup, TIMEOUT, TestNode, cluster, encrypted, eventually, read_reply};
 
-const SCOPES: [&str; 6] = ["read", "add", "claim", "manage", "work", "admin"];
+const SCOPES: [&str; 7] = ["read", "add", "claim", "manage", "work", "admin", "backup"];
 
 /// The scopes that allow each call; `everyone` needs no token, even in a closed cluster. Each call of the API is in one list.
 const WHO: &[(&str, &str)] = &[
@@ -58,9 +58,9 @@ const WHO: &[(&str, &str)] = &[
         "admin",
         "GET /audit, GET /tokens, POST /tokens, DELETE /tokens/{name}, POST /cluster/add, POST /cluster/remove, \
          POST /cluster/replace, POST /cluster/close, POST /cluster/open, POST /election/transfer, POST /election/start, POST /admin/shutdown, \
-         GET /admin/config, POST /admin/config, POST /admin/reload, POST /admin/snapshot, GET /admin/backup, \
-         POST /admin/backup/confirm",
+         GET /admin/config, POST /admin/config, POST /admin/reload, POST /admin/snapshot",
     ),
+    ("backup admin", "GET /admin/backup, POST /admin/backup/confirm"),
 ];
 
 async fn start() -> TestNode {
@@ -132,6 +132,64 @@ async fn each_scope_allows_exactly_its_calls() {
         }
     }
     assert!(untried.is_empty(), "the table lacks {untried:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_token_works_from_other_machines_and_for_all_queues_only() {
+    let site = start().await;
+    let token = create(&site, "nightly", &["backup"]).await;
+    let (remote, token) = (("Via", "proxy"), ("Authorization", &*token));
+    for (method, path) in [("GET", "/admin/backup"), ("POST", "/admin/backup/confirm")] {
+        assert_eq!(site.send(method, path, &[remote], b"").await.status, 403, "{path}");
+    }
+    let confirmed = site.send("POST", "/admin/backup/confirm", &[remote, token], b"").await;
+    assert_eq!(confirmed.status, 200);
+    let some = json!({"name": "some", "scopes": ["backup"], "queues": ["mail"]}).to_string();
+    let refused = site.send("POST", "/tokens", &[], some.as_bytes()).await;
+    assert_eq!((refused.status, &refused.json()["details"]["field"]), (400, &json!("queues")));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_scope_backup_is_hidden_from_clients_that_cannot_parse_it() {
+    let site = start().await;
+    create(&site, "nightly", &["read", "backup"]).await;
+    for (agent, scopes) in
+        [("quorate-rust/0.5.0", json!(["read"])), ("quorate-rust/0.6.0", json!(["read", "backup"]))]
+    {
+        let listed = site.send("GET", "/tokens", &[("User-Agent", agent)], b"").await.json();
+        assert_eq!(listed["tokens"][0]["scopes"], scopes);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_scope_backup_waits_for_its_log_version() {
+    let site = Setup { hold_upgrade: true, key: Some(1), ..Setup::default() }.start().await;
+    site.until_ready().await;
+    let (name, operator) = site.operator();
+    for (scope, is_created) in [("read", true), ("backup", false)] {
+        let body = json!({"name": scope, "scopes": [scope]}).to_string();
+        let reply = site.send("POST", "/tokens", &[(name, &*operator)], body.as_bytes()).await;
+        assert_eq!(reply.status == 201, is_created, "{}", reply.json());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restricted_token_reads_the_demand_of_its_own_queue_only() {
+    let site = start().await;
+    site.put("/queues/mail", r#"{"max_leased": 2, "dead_letters_to": "secret"}"#).await;
+    for _ in 0..3 {
+        site.call("/work/add", json!({"queue": "mail"})).await;
+    }
+    let token = json!({"name": "scaler", "scopes": ["admin"], "queues": ["mail"]});
+    let token = format!("Bearer {}", site.call("/tokens", token).await["secret"].as_str().unwrap());
+    let token = [("Authorization", &*token)];
+    let shown = site.send("GET", "/queues/mail", &token, b"").await.json();
+    assert_eq!((&shown["demand"], shown.get("dead_letters_to")), (&json!(2), None));
+    for (method, queue) in [("GET", "secret"), ("GET", "none"), ("PUT", "mail"), ("DELETE", "mail")]
+    {
+        let reply = site.send(method, &format!("/queues/{queue}"), &token, b"").await;
+        assert_eq!(reply.status, 403, "{method} {queue}");
+    }
 }
 
 // Situation: a cluster without access files, whose programs send no token, or one for a proxy. Claim: the first token changes

@@ -99,6 +99,8 @@ enum Scope {
     Work,
     /// Do everything, from any machine.
     Admin,
+    /// Only run `queue backup`, from any machine. A backup contains all jobs.
+    Backup,
 }
 
 impl From<Scope> for queue::Scope {
@@ -110,6 +112,7 @@ impl From<Scope> for queue::Scope {
             Scope::Manage => Self::Manage,
             Scope::Work => Self::Work,
             Scope::Admin => Self::Admin,
+            Scope::Backup => Self::Backup,
         }
     }
 }

@@ -19,7 +19,7 @@ use tokio::{task::spawn_blocking, time::timeout};
 use crate::{
     http::{
         answer::{self, Failure, Reply, Response},
-        call::{OperatorCall, consistency},
+        call::{BackupCall, OperatorCall, consistency},
         connection::BackupResponse,
     },
     node::{Backup, DamagedPayloads, Handle, NotAppliedReason, RemedyCommand, Unavailable},
@@ -83,7 +83,7 @@ pub(super) async fn snapshot(call: OperatorCall) -> Result<Reply, Failure> {
     Ok(Reply::ok(&body).seen(Freshness::Stale))
 }
 
-pub(super) async fn backup(call: OperatorCall) -> Result<Response, Failure> {
+pub(super) async fn backup(call: BackupCall) -> Result<Response, Failure> {
     let call = call.0;
     let BackupQuery { freshness, skip_damaged, confirm, .. } =
         BackupQuery::parse(call.query.as_deref())?;
@@ -122,7 +122,7 @@ fn refusal_of_backup(reason: Unavailable) -> Failure {
 }
 
 /// Counts a backup as complete. The socket's buffers take all of a small backup, so only the client knows whether it was stored.
-pub(super) async fn confirm_backup(call: OperatorCall) -> Result<Reply, Failure> {
+pub(super) async fn confirm_backup(call: BackupCall) -> Result<Reply, Failure> {
     call.0.no_query()?;
     let handle = &call.0.server.handle;
     _ = timeout(SAVE_TIMEOUT, handle.complete_backup()).await;

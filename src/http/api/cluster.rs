@@ -68,18 +68,20 @@ pub(super) struct CallWithScopes {
 
 impl FromRequest for CallWithScopes {
     async fn of(arrival: AdmittedRequest) -> Result<Self, Failure> {
-        use Scope::{Add, Admin, Claim, Manage, Read, Work};
+        use Scope::{Add, Admin, Backup, Claim, Manage, Read, Work};
         let caller = &arrival.caller;
         let has = |scope: &Scope| match scope {
             Add | Claim => caller.must_have(&[*scope, Work]).is_ok(),
             Read | Manage | Work => caller.must_have(&[*scope]).is_ok(),
+            Backup => caller.may_back_up(),
             Admin => {
                 let is_in_reach =
                     caller.reach == AllowedAdminOrigin::Everywhere || check_local(&arrival).is_ok();
                 is_in_reach && caller.must_have(&[Admin]).is_ok()
             }
         };
-        let scopes = [Read, Add, Claim, Manage, Work, Admin].into_iter().filter(has).collect();
+        let scopes =
+            [Read, Add, Claim, Manage, Work, Admin, Backup].into_iter().filter(has).collect();
         Ok(Self { call: Call::of(arrival).await?, scopes })
     }
 }

@@ -18,7 +18,7 @@ use crate::{
         answer::{Failure, Response},
         call::{
             AuditPolicy, Route,
-            scopes::{ADD, ADMIN, ANY, CHANGE, CLAIM, EVERYONE, MANAGE, READ},
+            scopes::{ADD, ADMIN, ANY, BACKUP, CHANGE, CLAIM, EVERYONE, MANAGE, READ},
         },
     },
     queue::{JobId, QueueName, ScheduleName, Scope, ShareName, TokenName, WorkerId},
@@ -777,13 +777,13 @@ fn admin() -> Vec<Route> {
             .fails(&[Code::OutcomeUnknown])
             .with_summary("Writes a snapshot of this server's replica now.")
             .returns::<SnapshotResponse>(),
-        Route::new(Method::GET, "/admin/backup", ADMIN, admin::backup)
+        Route::new(Method::GET, "/admin/backup", BACKUP, admin::backup)
             .audits(&[])
             .fails(&[Code::RateLimited, Code::WrongState])
             .with_summary("Downloads a copy of the whole queue.")
             .query::<BackupQuery>(&["consistency", "skip_damaged", "confirm"])
             .returns_media(admin::OCTETS),
-        Route::new(Method::POST, "/admin/backup/confirm", ADMIN, admin::confirm_backup)
+        Route::new(Method::POST, "/admin/backup/confirm", BACKUP, admin::confirm_backup)
             .audits(&[])
             .with_summary("Reports that the last backup of this server is stored.")
             .returns::<ConfirmBackupResponse>(),

@@ -8,7 +8,7 @@ use crate::{
         call::{Call, OperatorCall, consistency},
         shared::hash,
     },
-    queue::{Action, CreateToken, Permission, State, TokenName, TokenRecord},
+    queue::{Action, CreateToken, Permission, Scope, State, TokenName, TokenRecord},
     wire::{
         AccessToken, ApiError, AwsKeyResponse, Code, CreateTokenRequest, CreateTokenResponse, Done,
         Freshness, OperationRequest, RevokeTokenResponse, TokenInfo, TokensResponse,
@@ -20,7 +20,10 @@ pub(super) async fn list(OperatorCall(call): OperatorCall) -> Result<Reply, Fail
     let looked = |state: &State| state.access().clone();
     let view = call.server.handle.read(consistency(freshness), call.hold, looked).await?;
     let valid = view.value.tokens().filter(|token| !call.server.has_expired(token));
-    let (tokens, rev) = (valid.map(shown).collect::<Vec<_>>(), view.rev);
+    let (mut tokens, rev) = (valid.map(shown).collect::<Vec<_>>(), view.rev);
+    if call.predates_backup_scope {
+        tokens.iter_mut().for_each(|token| token.scopes.retain(|scope| *scope != Scope::Backup));
+    }
     Ok(Reply::ok(&TokensResponse { count: tokens.len(), tokens, rev }).at(rev).seen(freshness))
 }
 

@@ -32,6 +32,19 @@ impl FromRequest for OperatorCall {
     }
 }
 
+/// An [`OperatorCall`], or a call from any machine with a token for `backup`.
+#[derive(Debug)]
+pub(crate) struct BackupCall(pub(crate) Call);
+
+impl FromRequest for BackupCall {
+    async fn of(arrival: AdmittedRequest) -> Result<Self, Failure> {
+        if arrival.caller.may_back_up() {
+            return Call::of(arrival).await.map(Self);
+        }
+        OperatorCall::of(arrival).await.map(|call| Self(call.0))
+    }
+}
+
 impl OperatorCall {
     /// The process that carries out the call. Fails if the server is part of another program.
     pub(crate) fn operator(&self) -> Result<&Arc<dyn ProcessControl>, ApiError> {

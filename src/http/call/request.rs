@@ -71,6 +71,9 @@ pub(crate) struct Call {
     /// Whether the caller is the CLI or the Rust client of a release up to 0.4. They reject a whole response if one job has a
     /// group or share that is no [simple key](crate::queue::is_simple_key).
     pub(super) needs_simple_keys: bool,
+    /// Whether the caller is the CLI or the Rust client of a release up to 0.5. They reject a list of tokens with the scope
+    /// `backup`.
+    pub(crate) predates_backup_scope: bool,
     /// The request's connection.
     pub(crate) activity: Arc<Activity>,
     pub(crate) caller: Caller,
@@ -108,6 +111,9 @@ impl FromRequest for Call {
         let query = parts.uri.query().map(str::to_owned);
         let has = |name| parts.headers.contains_key(name);
         let needs_simple_keys = !has(USER_AGENT) && has(X_QUEUE_HOLD_MS) && has(ACCEPT);
+        let agent = parts.headers.get(USER_AGENT);
+        let predates_backup_scope = needs_simple_keys
+            || agent.is_some_and(|it| it.as_bytes().starts_with(b"quorate-rust/0.5."));
         Ok(Self {
             server,
             hold,
@@ -116,6 +122,7 @@ impl FromRequest for Call {
             body,
             idempotency_key,
             needs_simple_keys,
+            predates_backup_scope,
             activity,
             caller,
         })

@@ -13,6 +13,7 @@ pub(crate) const CLAIM: &[Scope] = &[Scope::Work, Scope::Claim];
 pub(crate) const CHANGE: &[Scope] = &[Scope::Work, Scope::Manage];
 pub(crate) const MANAGE: &[Scope] = &[Scope::Admin, Scope::Manage];
 pub(crate) const ADMIN: &[Scope] = &[Scope::Admin];
-/// Any token will do.
+pub(crate) const BACKUP: &[Scope] = &[Scope::Admin, Scope::Backup];
+/// Any token for jobs will do.
 pub(crate) const ANY: &[Scope] =
     &[Scope::Read, Scope::Add, Scope::Claim, Scope::Manage, Scope::Work];

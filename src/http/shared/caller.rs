@@ -109,6 +109,11 @@ impl Caller {
         }
     }
 
+    /// Whether the caller's token has the scope `backup` itself.
+    pub(crate) fn may_back_up(&self) -> bool {
+        self.permission().is_some_and(|permission| permission.scopes.contains(&Scope::Backup))
+    }
+
     /// Whether the response may have the keys of the gossip. With them, its holder could declare servers and workers
     /// dead.
     pub(crate) fn may_gossip(&self, access: &AccessControl) -> bool {

@@ -22,6 +22,8 @@ pub enum Scope {
     Work,
     /// Everything.
     Admin,
+    /// Download backups.
+    Backup,
 }
 
 impl Scope {
@@ -34,6 +36,7 @@ impl Scope {
             Self::Manage => "manage",
             Self::Work => "work",
             Self::Admin => "admin",
+            Self::Backup => "backup",
         }
     }
 }
