@@ -650,6 +650,24 @@ fn a_worker_claims_its_next_job_when_it_ends_a_job() {
 }
 
 #[test]
+fn the_liveness_file_is_touched_while_no_server_responds() {
+    let Fixture { user, server } = Fixture::start();
+    let (file, unwritable) = (user.path("alive"), user.path("missing/alive"));
+    let refused =
+        user.queue(&["worker", "--liveness-file", unwritable.to_str().unwrap(), "--", "true"]);
+    assert!(refused.stderr.contains("--liveness-file: can't write"), "{refused:?}");
+    refused.with_code(2);
+    let words = ["worker", "--liveness-file", file.to_str().unwrap(), "--", "true"];
+    let _worker = WorkerProcess { child: Some(user.command(&words).spawn().unwrap()) };
+    assert!(until(TIMEOUT, || server.metric("queue_claims_parked", " ") == 1));
+    drop(server);
+    for _ in 0..2 {
+        fs::remove_file(&file).unwrap();
+        assert!(until(TIMEOUT, || file.exists()));
+    }
+}
+
+#[test]
 fn a_burst_ends_when_no_job_is_ready() {
     let site = Fixture::start();
     site.user.queue(&["set-queue", "mail", "--rate", "1"]).with_code(0);

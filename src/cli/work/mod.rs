@@ -9,6 +9,7 @@ pub(crate) mod gossip;
 mod gossiping;
 pub(crate) mod heartbeat;
 mod lease;
+mod liveness;
 mod post;
 pub(crate) mod release;
 pub(crate) mod resume;

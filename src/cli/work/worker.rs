@@ -4,6 +4,7 @@ use std::{
     collections::BTreeMap,
     ffi::OsString,
     io,
+    path::PathBuf,
     sync::Arc,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
@@ -19,6 +20,7 @@ use super::{
     child,
     event_printer::EventPrinter,
     gossiping::{GossipArgs, WorkerGossip},
+    liveness::LivenessFile,
     post::PostArgs,
 };
 use crate::{
@@ -121,6 +123,9 @@ pub(crate) struct WorkerArgs {
     /// Run the command as a workflow: each `queue step` has its own retries, and its final error is saved like a result.
     #[arg(long, conflicts_with = "post")]
     workflow: bool,
+    /// Touch this file every second unless the worker is stuck, for a liveness probe. An outage of the servers doesn't stop that.
+    #[arg(long, value_name = "PATH")]
+    liveness_file: Option<PathBuf>,
     #[command(flatten)]
     post: PostArgs,
     #[command(flatten)]
@@ -158,6 +163,7 @@ impl WorkerArgs {
         if let Some(program) = self.command.first() {
             find(program).map_err(|error| child::cannot_start(&error))?;
         }
+        let mut liveness = LivenessFile::new(self.liveness_file.clone())?;
         let orphans = OrphanReaper::new()
             .map_err(|error| Failure::new(Exit::FAILED, "signals", error.to_string()))?;
         tokio::spawn(orphans.collect());
@@ -195,6 +201,7 @@ impl WorkerArgs {
             tokio::select! {
                 biased;
                 ended = &mut command_worker => break ended,
+                () = liveness.touch_when_due() => {}
                 () = signals.next() => {
                     let (said, what) = if is_draining {
                         (ShutdownMode::Stop, "requeueing the running jobs\n")
