@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::{PeerId, net::BoxFuture};
+use crate::{JoinRequest, JoinResponse, Peer, PeerId, net::BoxFuture};
 
 /// Responds to the requests that peers send through [`crate::Replica::call`].
 pub trait CallHandler: Send + Sync + 'static {
@@ -16,4 +16,10 @@ pub trait CallHandler: Send + Sync + 'static {
         request: Bytes,
         remaining: Duration,
     ) -> BoxFuture<'static, Bytes>;
+
+    /// Responds to a node that has [`crate::Options::auto_join`], and may be in no cluster or in another. A leader that accepts it
+    /// begins a [`crate::VoterChange::Join`]. It must not block.
+    fn on_join(&self, _from: &Peer, _request: JoinRequest) -> JoinResponse {
+        JoinResponse::NotLeader(None)
+    }
 }

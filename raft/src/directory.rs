@@ -182,6 +182,12 @@ impl DataDirectory {
         write_cell(self.disk.as_ref(), &self.path.join(name), body)
     }
 
+    /// Deletes the cell `name`. The change is durable when this returns.
+    pub(crate) fn remove_cell(&self, name: &str) -> io::Result<()> {
+        self.disk.remove(&self.path.join(name))?;
+        self.disk.sync_dir(&self.path)
+    }
+
     fn recognise(&mut self, found: Identity) -> Result<(), OpenError> {
         let expected = &self.identity;
         if found.cluster != expected.cluster {

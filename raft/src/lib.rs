@@ -58,7 +58,9 @@ pub mod status;
 mod tasks;
 mod transport;
 
-pub use bootstrap::{Obstacle, begin_with_copy, leave_unused_cluster};
+pub use bootstrap::{
+    JoinRequest, JoinResponse, JoinStatus, Obstacle, begin_with_copy, leave_unused_cluster,
+};
 pub use call::CallHandler;
 pub use catch_up::SnapshotTransfer;
 pub use change::{

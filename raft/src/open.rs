@@ -17,7 +17,10 @@ use tokio::{
 use crate::{
     CallHandler, Disk, EarlyElection, Environment, Listener, LogIndex, Net, OpenError, Options,
     Peer, PeerId,
-    bootstrap::Bootstrapper,
+    bootstrap::{
+        Bootstrapper,
+        auto_join::{self, Joiner},
+    },
     catch_up::Transfers,
     change::{self, ChangeRunner, ChangeTracker},
     codec,
@@ -95,7 +98,10 @@ async fn begin(
     let network = network(&options, net, (identity.clone(), fence), machine.clone(), blocking);
     let (rpc_client, dialer) = (network.rpc_client.clone(), network.dialer.clone());
     let (vote_tally, taken) = (network.vote_tally.clone(), network.taken.clone());
-    let how = options.bootstrap.clone();
+    let is_wanted = options.auto_join.is_some();
+    let marking = move || Ok((auto_join::mark(&directory, is_wanted), directory));
+    let (is_joining, directory) = blocking.run(marking).await.map_err(cannot_open)?;
+    let (how, is_joining) = (options.bootstrap.clone(), is_joining?);
     let bootstrapper =
         Bootstrapper::new(identity.clone(), directory, blocking, how, failure.clone())?;
 
@@ -150,6 +156,7 @@ async fn begin(
         dialer,
         taken,
         bootstrapper,
+        is_joining,
         log,
         is_log_unverified,
         recovery,
@@ -174,6 +181,8 @@ struct ReplicaParts {
     dialer: Arc<Dialer>,
     taken: Arc<Transfers>,
     bootstrapper: Arc<Bootstrapper>,
+    /// Whether the directory has the mark of `auto_join`.
+    is_joining: bool,
     log: Log,
     is_log_unverified: bool,
     recovery: tasks::RestartCatchUpTracker,
@@ -249,6 +258,11 @@ impl ReplicaParts {
             spawn(log_store.clone().keep_writing_committed()),
             spawn(sync_log_end(log_store.clone(), machine.clone())),
         ];
+        if self.is_joining {
+            let (raft, rpc_client) = (raft.clone(), rpc_client.clone());
+            let joiner = Joiner::new(options, me.clone(), raft, rpc_client, bootstrapper.clone());
+            tasks.push(spawn(joiner.run(blocking, machine.clone())));
+        }
         let finisher = ChangeRunner {
             raft: raft.clone(),
             me: me.clone(),

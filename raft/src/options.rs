@@ -64,6 +64,9 @@ pub struct Options {
     /// How long a fresh directory waits before it founds a cluster, once it knows all founding voters. If a cluster calls it by its
     /// label before the founding, it is a voter that has lost its data, and founds none.
     pub listen_before_founding: Duration,
+    /// Makes a fresh directory ask for a vote once it has found a leader for this long, if the seeds of `bootstrap` include
+    /// `advertise`. It asks until it has had a vote, also after a restart.
+    pub auto_join: Option<Duration>,
     /// The timers for heartbeats and elections.
     pub timing: Timing,
     /// The lifeline, which makes a failover faster than the election timers. `None` switches it off. It only works

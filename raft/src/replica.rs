@@ -28,9 +28,10 @@ use tokio::{
 };
 
 use crate::{
-    CallError, CallHandler, ChangeError, ChangeState, Divergence, Environment, LogIndex, Obstacle,
-    OpenError, Options, Peer, PeerId, Progress, ProposeError, ReadError, ReplicaSummary,
-    ReplicationStatus, Role, SnapshotTransfer, StateMachine, Status, VoterChange, VoterLag,
+    CallError, CallHandler, ChangeError, ChangeState, Divergence, Environment, JoinStatus,
+    LogIndex, Obstacle, OpenError, Options, Peer, PeerId, Progress, ProposeError, ReadError,
+    ReplicaSummary, ReplicationStatus, Role, SnapshotTransfer, StateMachine, Status, VoterChange,
+    VoterLag,
     bootstrap::Bootstrapper,
     catch_up::Transfers,
     change::{ChangePermit, ChangeRunner, ChangeTracker},
@@ -393,6 +394,11 @@ impl<S: StateMachine> Replica<S> {
     /// Returns the reason why this replica isn't in a cluster yet. `None` if it is, or if it has only just started.
     pub fn obstacle(&self) -> Option<Obstacle> {
         self.inner.bootstrapper.obstacle()
+    }
+
+    /// Returns how far this replica has got with [`Options::auto_join`]. `None` without that option, or once it has had a vote.
+    pub fn join_status(&self) -> Option<JoinStatus> {
+        self.inner.bootstrapper.join_status()
     }
 
     /// Reports that another detector of this node suspects the voter with this label. If that voter leads and also

@@ -1,6 +1,7 @@
 //! The simulated hosts, the links between them, and the injection of faults.
 
 use std::{
+    collections::BTreeSet,
     path::PathBuf,
     sync::{
         Arc, Mutex,
@@ -172,6 +173,10 @@ pub struct Cluster<'a> {
     orders: watch::Sender<Option<VoterChangeRequest>>,
     /// A host whose disk was lost, and the replica that was on it: until another has its vote.
     lost: Option<(HostIndex, PeerId)>,
+    /// Whether hosts with empty disks ask for their votes by themselves.
+    has_auto_join: bool,
+    /// The replicas that have known of their own vote.
+    voted: BTreeSet<PeerId>,
     deliveries: DeliveryCounter,
     datagram_faults: DatagramFaultInjector,
     evicted: Arc<EvictedJobs>,
@@ -222,6 +227,7 @@ impl Cluster<'_> {
                 config,
                 is_upgrade_held: Arc::clone(&is_upgrade_held),
                 name,
+                label: Arc::new(Mutex::new(name)),
                 net: SimNet {
                     place,
                     reach: reach.clone(),
@@ -274,6 +280,8 @@ impl Cluster<'_> {
             is_upgrade_held,
             orders,
             lost: None,
+            has_auto_join: config.has_auto_join,
+            voted: BTreeSet::new(),
             deliveries,
             datagram_faults,
             evicted,
@@ -298,6 +306,9 @@ impl Cluster<'_> {
         self.sim.step().map_err(|error| format!("a host stopped: {error}"))?;
         self.hosts.iter_mut().try_for_each(Host::check_free_space)?;
         self.check_alarms()?;
+        if self.has_auto_join {
+            self.count_joins();
+        }
         self.recorder.violation().map_or(Ok(()), Err)
     }
 
@@ -531,6 +542,7 @@ impl Cluster<'_> {
             Fault::Flip(place) => self.flip(place, lasts),
             Fault::Change(victim) => {
                 let change = self.owed().or_else(|| {
+                    let leader = leader.filter(|_| !self.has_auto_join || self.is_whole());
                     leader.map(|_| VoterChange::Remove { label: HOSTS[hit(victim)].to_owned() })
                 });
                 self.order(change);
@@ -677,18 +689,37 @@ impl Cluster<'_> {
         self.order(owed);
     }
 
-    /// The next step to a vote for every host.
+    /// Counts the replicas that have got their first vote without an order.
+    fn count_joins(&mut self) {
+        let [added, _, replaced] = CHANGES;
+        for place in 0..self.size() {
+            let voter = |raft: &Status, _| raft.voters.contains(&raft.me).then_some(raft.me.id);
+            let Some(Some(id)) = self.inspect(place, voter) else { continue };
+            let is_successor = self.lost.is_some_and(|lost| lost.0 == place && lost.1 != id);
+            if self.voted.insert(id)
+                && (is_successor || place >= self.hosts[0].body.config.founders)
+            {
+                self.recorder.count(if is_successor { replaced } else { added });
+            }
+        }
+    }
+
+    /// The next step to a vote for every host. With `auto_join`, only a removed host needs one.
     fn owed(&self) -> Option<VoterChange> {
         let leader = self.leader()?;
         let voters = self.inspect(leader, |raft, _| raft.voters.clone())?;
         if let Some((place, id)) = self.lost
             && voters.iter().any(|voter| voter.id == id)
         {
-            return Some(VoterChange::Replace { label: HOSTS[place].to_owned(), address: None });
+            let replace = VoterChange::Replace { label: HOSTS[place].to_owned(), address: None };
+            return (!self.has_auto_join).then_some(replace);
         }
         let has_none = |host: &&&str| voters.iter().all(|voter| voter.label != **host);
         let label = HOSTS[..self.size()].iter().find(has_none)?;
-        Some(VoterChange::Add { label: (*label).to_owned(), address: peer(label) })
+        let place = HOSTS.iter().position(|host| host == label)?;
+        let was_removed = self.inspect(place, |raft, _| self.voted.contains(&raft.me.id));
+        let add = VoterChange::Add { label: (*label).to_owned(), address: peer(label) };
+        (!self.has_auto_join || was_removed == Some(true)).then_some(add)
     }
 
     /// Has the leader's host ask for a change.

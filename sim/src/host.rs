@@ -66,6 +66,8 @@ const PEER_PORT: u16 = 8771;
 const SEGMENT_BYTES: u64 = 64 << 10;
 const SNAPSHOT_LOG_BYTES: u64 = 64 << 10;
 const KEPT_ENTRIES: u64 = 10;
+/// Shorter than the server's, so that many joins fit into a run.
+const JOIN_DELAY: Duration = Duration::from_secs(2);
 /// How long the final read may wait for a leader.
 const READ_HOLD: Duration = Duration::from_secs(20);
 
@@ -109,6 +111,8 @@ pub struct HostContext {
     pub is_upgrade_held: Arc<AtomicBool>,
     /// Its name.
     pub name: &'static str,
+    /// The name that its next start gives the node: its own, unless a scenario has changed that.
+    pub label: Arc<Mutex<&'static str>>,
     /// Its network.
     pub net: SimNet,
     /// The cluster key, if the cluster is closed.
@@ -341,21 +345,23 @@ impl HostContext {
     fn net(&self, is_closed: &Arc<AtomicBool>) -> Arc<dyn Net> {
         let net = Arc::new(self.net.clone());
         let Some(key) = &self.key else { return net };
-        let identity = ServerIdentity::new(std::slice::from_ref(&**key), self.name, &[]);
+        let identity = ServerIdentity::new(std::slice::from_ref(&**key), self.label(), &[]);
         let configs = identity.expect("a host's name is ASCII").for_peers();
         Arc::new(TlsNet::new(net, configs, Arc::clone(is_closed)))
     }
 
+    fn label(&self) -> &'static str {
+        *self.label.lock().expect("nothing panics in here")
+    }
+
     fn bootstrap(&self) -> BootstrapMode {
-        let founders = &HOSTS[..self.config.founders];
-        if founders.contains(&self.name) {
-            BootstrapMode::Expect {
-                voters: founders.len(),
-                seeds: founders.iter().map(|host| peer(host)).collect(),
-                only: None,
-            }
+        let ClusterConfig { founders, size, has_auto_join, .. } = self.config;
+        let seeds = |count: usize| HOSTS[..count].iter().map(|host| peer(host)).collect();
+        if self.place < founders {
+            let seeds = seeds(if has_auto_join { size } else { founders });
+            BootstrapMode::Expect { voters: founders, seeds, only: None }
         } else {
-            BootstrapMode::Join { seeds: vec![] }
+            BootstrapMode::Join { seeds: seeds(if has_auto_join { size } else { 0 }) }
         }
     }
 
@@ -364,7 +370,7 @@ impl HostContext {
         let options = NodeOptions {
             raft: raft::Options {
                 cluster: "sim".to_owned(),
-                label: self.name.to_owned(),
+                label: self.label().to_owned(),
                 data_dir: PathBuf::from("/").join(self.name),
                 listen: SocketAddr::from((Ipv4Addr::UNSPECIFIED, PEER_PORT)),
                 advertise: peer(self.name),
@@ -377,6 +383,7 @@ impl HostContext {
                 in_flight_bytes: raft::options::IN_FLIGHT_BYTES,
                 allows_log_reversion: self.config.allows_log_reversion,
                 listen_before_founding: Duration::ZERO,
+                auto_join: self.config.has_auto_join.then_some(JOIN_DELAY),
             },
             limits: Limits::default(),
             disk_reserve_bytes: RESERVE_BYTES,

@@ -14,7 +14,7 @@ use crate::{HARNESS_ERROR, VALID, VIOLATED, say, seeds::has_panicked};
 const IS_PLANTED: bool = false;
 
 /// What is planted.
-const MUTANTS: [(&str, &str); 28] = [
+const MUTANTS: [(&str, &str); 32] = [
     ("M2", "the log is not synced"),
     ("M3", "a vote is not written"),
     ("M4", "a read asks nobody whether it is the present"),
@@ -43,10 +43,14 @@ const MUTANTS: [(&str, &str); 28] = [
     ("M43", "a delayed checkpoint undoes a later one"),
     ("M44", "a save takes any token"),
     ("M45", "a signal before its wait is dropped"),
+    ("M46", "a removed voter joins again by itself"),
+    ("M47", "a server stops joining once its directory isn't fresh"),
+    ("M48", "a server with a voter's name replaces it from another address"),
+    ("M49", "a server joins by itself while replicas differ"),
 ];
 
 /// The bugs that only a scripted fault exposes, and their scenarios.
-const SCENARIOS: [(&str, &str); 7] = [
+const SCENARIOS: [(&str, &str); 11] = [
     ("M36", "lose-tail"),
     ("M37", "delete-log-alone"),
     ("M38", "rollback"),
@@ -54,6 +58,10 @@ const SCENARIOS: [(&str, &str); 7] = [
     ("M40", "leader-hash-differs"),
     ("M41", "hang-sync-alone"),
     ("M42", "drop-large"),
+    ("M46", "auto-join"),
+    ("M47", "auto-join"),
+    ("M48", "auto-join-five"),
+    ("M49", "auto-join-fenced"),
 ];
 
 /// The names that are asked for; `None` when one is not known.

@@ -1,4 +1,4 @@
-//! Short scripted runs, for the faults that random timing rarely exposes: lost data, diverged replicas and stalls.
+//! Short scripted runs, for the faults that random timing rarely exposes: lost data, diverged replicas, stalls and joins.
 //!
 //! A scenario has no random clients. Its script injects a fault, adds jobs and requires an outcome. The invariants of
 //! `oracle.rs` and the check for false alarms apply as in every run.
@@ -6,6 +6,7 @@
 use self::script::{Script, ScriptError};
 use crate::{recorder::Recorder, run::Monitor, schedule::ClusterConfig};
 
+mod auto_join;
 mod divergence;
 mod lost_data;
 mod script;
@@ -24,7 +25,7 @@ pub struct Scenario {
 }
 
 /// All scenarios.
-pub static ALL: [Scenario; 17] = [
+pub static ALL: [Scenario; 20] = [
     Scenario { name: "lose-tail", size: 3, play: lost_data::lose_tail },
     Scenario { name: "lose-tail-alone", size: 1, play: lost_data::lose_tail },
     Scenario { name: "delete-segment", size: 3, play: lost_data::delete_newest_segment },
@@ -42,6 +43,9 @@ pub static ALL: [Scenario; 17] = [
     Scenario { name: "hang-sync-alone", size: 1, play: stalls::hang_leader_sync },
     Scenario { name: "drop-large", size: 3, play: stalls::drop_large_packets },
     Scenario { name: "slow-sync", size: 3, play: stalls::slow_sync },
+    Scenario { name: "auto-join", size: 3, play: auto_join::all_cases },
+    Scenario { name: "auto-join-five", size: 5, play: auto_join::all_cases },
+    Scenario { name: "auto-join-fenced", size: 5, play: auto_join::while_replicas_differ },
 ];
 
 impl Scenario {
@@ -51,7 +55,15 @@ impl Scenario {
     /// The required outcome wasn't reached, or an invariant was broken.
     pub fn run(&self, seed: u64, recorder: &Recorder) -> Result<(), String> {
         let monitor = Monitor::start(recorder);
-        let config = ClusterConfig::scripted(self.size, self.name.starts_with("rollback"));
+        let mut config = ClusterConfig::scripted(self.size, self.name.starts_with("rollback"));
+        if self.name.starts_with("auto-join") {
+            let founders = if self.name.ends_with("five") { 3 } else { self.size };
+            // An entry can't be changed on its way through TLS.
+            let is_closed = seed % 2 == 1 && !self.name.ends_with("fenced");
+            let has_gossip = seed % 3 == 1;
+            config =
+                ClusterConfig { has_auto_join: true, founders, is_closed, has_gossip, ..config };
+        }
         for seed in seed..seed + ATTEMPTS {
             let mut script = Script::new(seed, config, recorder);
             match (self.play)(&mut script).and_then(|()| script.finish()) {

@@ -32,6 +32,8 @@ pub struct ClusterConfig {
     pub has_clients: bool,
     /// Whether a leader refills a follower that has lost entries. Otherwise it panics, which exposes a missing fsync.
     pub allows_log_reversion: bool,
+    /// Whether a host with an empty disk asks for its vote by itself.
+    pub has_auto_join: bool,
 }
 
 impl ClusterConfig {
@@ -47,6 +49,8 @@ impl ClusterConfig {
             has_gossip: has_gossip(seed),
             has_clients: true,
             allows_log_reversion: false,
+            // Half of the seeds whose voters change.
+            has_auto_join: seed % 8 == 6,
         }
     }
 
@@ -62,6 +66,7 @@ impl ClusterConfig {
             has_gossip: false,
             has_clients: false,
             allows_log_reversion,
+            has_auto_join: false,
         }
     }
 

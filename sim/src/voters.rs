@@ -58,7 +58,7 @@ pub async fn submit_changes(
 fn counted_as(change: &VoterChange) -> &'static str {
     let [added, removed, replaced] = CHANGES;
     match change {
-        VoterChange::Add { .. } => added,
+        VoterChange::Add { .. } | VoterChange::Join { .. } => added,
         VoterChange::Remove { .. } => removed,
         VoterChange::Replace { .. } => replaced,
     }

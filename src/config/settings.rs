@@ -226,6 +226,9 @@ server_settings! {
     /// Servers of the cluster to join: their `peer_listen` addresses. One running server is enough. This server's own
     /// address may be among them.
     join: Vec<String> = Is(""), Text("HOST:PORT,…", dial_list);
+    /// Become a voter without a command if the data directory is empty, in place of a voter with the same name and
+    /// address or as a new one. It requires that `join` lists this server's own `peer_advertise`.
+    auto_join: bool = Is("false"), Switch;
     /// Election timers: `lan`, or the slower `wide` for machines that pause. With `lifeline`, both grow with the distance.
     timing: TimingPreset = Is("lan"), Word("PRESET", words::<TimingPreset>);
     /// Replace a dead leader faster, with an additional connection between voters. It takes tens of milliseconds, or about

@@ -20,8 +20,8 @@ use super::{
     holders::SuspectWorkers,
     job_logs::JobLogs,
     leader::{
-        DeadWorkerReaper, FinishedJobEvictor, LeaderDuties, LeaderTransfer, StepDown, TermStart,
-        TickProposer, VoterChanger,
+        DeadWorkerReaper, FinishedJobEvictor, JoinHandler, LeaderDuties, LeaderTransfer, StepDown,
+        TermStart, TickProposer, VoterChanger,
     },
     log_store::LogStore,
     members::{
@@ -133,6 +133,7 @@ impl Node {
             upgrade: Arc::new(UpgradeTracker::new(&shared, options.hold_upgrade)),
             suspect_workers: Arc::new(SuspectWorkers::new(&shared, claims.workers())),
             voter_changes: VoterChanger::new(&shared, &routing, &hand_over),
+            joins: JoinHandler::new(&shared, &routing, &health, &requests),
             founders,
             process: OnceLock::new(),
             open_callers: Arc::new(InsecureCallers::new(options.has_cluster_key, is_founding)),

@@ -17,7 +17,7 @@ use super::{
     },
     holders::SuspectWorkers,
     job_logs::JobLogs,
-    leader::{LeaderTransfer, VoterChanger},
+    leader::{JoinHandler, LeaderTransfer, VoterChanger},
     members::{Gossip, WorkerSessions},
     peers::FitnessReporter,
     request::RequestExecutor,
@@ -70,6 +70,8 @@ pub struct Node {
     pub(super) hand_over: LeaderTransfer,
     /// Changes the voters, while this node leads.
     pub(super) voter_changes: VoterChanger,
+    /// Responds to the nodes that join by themselves.
+    pub(super) joins: JoinHandler,
     /// The number of voters that the node's options name for a new cluster.
     pub(super) founders: usize,
     /// The process around the node, while it serves clients.

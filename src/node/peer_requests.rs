@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use raft::{PeerId, net::BoxFuture};
+use raft::{JoinRequest, JoinResponse, Peer, PeerId, net::BoxFuture};
 
 use super::{
     CallerId,
@@ -24,6 +24,10 @@ impl RequestHandler for Node {
         remaining: Duration,
     ) -> BoxFuture<'static, Response> {
         Box::pin(async move { respond(&self, from, request, remaining).await })
+    }
+
+    fn on_join(&self, from: &Peer, request: JoinRequest) -> JoinResponse {
+        self.joins.respond(from, request)
     }
 }
 

@@ -191,6 +191,7 @@ impl Setup {
             in_flight_bytes: raft::options::IN_FLIGHT_BYTES,
             allows_log_reversion: true,
             listen_before_founding: Duration::ZERO,
+            auto_join: None,
         };
         // The replica's id depends on the seed.
         let seed = u64::from(self.peer.port());

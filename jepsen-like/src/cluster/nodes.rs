@@ -70,6 +70,8 @@ pub(crate) struct Node {
     pub(crate) lives: Arc<Incarnation>,
     /// Whether it founded the cluster. Otherwise it waits until it gets a vote.
     pub(super) is_founder: bool,
+    /// From its next start on, it has `--auto-join` and this name.
+    pub(crate) joins_as: Option<String>,
 }
 
 /// Identifies the current process of a node for other threads.
@@ -392,5 +394,6 @@ pub(super) fn place(network: &mut Network, number: u8) -> Result<Node, RunError>
         process,
         lives,
         is_founder: true,
+        joins_as: None,
     })
 }

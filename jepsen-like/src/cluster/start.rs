@@ -75,7 +75,12 @@ impl Cluster {
         let program = node.program.as_ref().unwrap_or(&self.binary.path);
         let mut command = self.program_at(program, &node.label);
         command
-            .args(["serve", "--node-id", &node.label, "--data-dir"])
+            .args([
+                "serve",
+                "--node-id",
+                node.joins_as.as_ref().unwrap_or(&node.label),
+                "--data-dir",
+            ])
             .arg(data_dir)
             .args(["--listen", &node.http.to_string()])
             .args(["--peer-listen", &node.listen.to_string()])
@@ -84,6 +89,7 @@ impl Cluster {
             // A single node refuses to join itself.
             .args((seeds.len() > 1).then(|| format!("--join={}", seeds.join(","))))
             .args(self.network.has_namespaces().then_some("--insecure"))
+            .args(node.joins_as.is_some().then_some("--auto-join"))
             .args(self.gossip_key_flags())
             .args(&self.flags)
             .envs(&self.variables)

@@ -23,11 +23,11 @@ use crate::{
 const LIMIT: Duration = Duration::from_secs(10);
 
 impl Cluster {
-    /// Starts one more node, which waits to be given a vote.
-    pub(crate) fn add_node(&mut self) -> Result<(), RunError> {
+    /// Starts one more node, which waits to be given a vote, or asks for one under the name `joins_as`.
+    pub(crate) fn add_node(&mut self, joins_as: Option<String>) -> Result<(), RunError> {
         self.last_number += 1;
         let mut node = place(&mut self.network, self.last_number)?;
-        node.is_founder = false;
+        (node.is_founder, node.joins_as) = (false, joins_as);
         self.nodes.push(node);
         self.start_node(self.nodes.len() - 1)
     }

@@ -3,8 +3,8 @@
 use clap::ValueEnum;
 
 use super::{
-    FaultParams, NodeOrWorkerFault, StartedFault, bit_flip, clock, disk, dns, full_disk, gossip,
-    impaired, loss, lost_data, nodes, partitions, stale, stall, voters, worker,
+    FaultParams, NodeOrWorkerFault, StartedFault, auto_join, bit_flip, clock, disk, dns, full_disk,
+    gossip, impaired, loss, lost_data, nodes, partitions, stale, stall, voters, worker,
 };
 use crate::{cluster::Cluster, doctor::Capability, exit::RunError, network::DnsHealth};
 
@@ -83,6 +83,8 @@ pub(crate) enum FaultClass {
     HungFsync,
     /// The leader's packets over 1400 bytes are lost. Only when named.
     LargePacketLoss,
+    /// A node loses its directory, and joins by itself despite a partition. Only when named.
+    AutoJoin,
 }
 
 impl FaultClass {
@@ -93,7 +95,8 @@ impl FaultClass {
 
     /// Whether the fault follows a script and checks its own outcome. These take long, so a run has them only when named.
     pub(crate) const fn is_scripted(self) -> bool {
-        self.loses_data() || matches!(self, Self::HungFsync | Self::LargePacketLoss)
+        self.loses_data()
+            || matches!(self, Self::HungFsync | Self::LargePacketLoss | Self::AutoJoin)
     }
 
     /// Whether a node returns with less than it had synced.
@@ -135,6 +138,7 @@ impl FaultClass {
             | Self::Bridge
             | Self::Ring
             | Self::Flap
+            | Self::AutoJoin
             | Self::Stale => Capability::Rules,
             Self::Loss => Capability::PacketLoss,
             Self::DnsSlow | Self::DnsDown => Capability::Dns,
@@ -165,6 +169,7 @@ impl FaultClass {
             | Self::LostLogTail
             | Self::DeletedLog
             | Self::Rollback
+            | Self::AutoJoin
             | Self::LargePacketLoss => 3,
             // With three nodes, one would have to reach all.
             Self::Ring => 4,
@@ -213,6 +218,7 @@ impl FaultClass {
             Self::Rollback => lost_data::roll_back(cluster, params),
             Self::HungFsync => stall::hang_fsync(cluster, params),
             Self::LargePacketLoss => stall::lose_large_packets(cluster, params),
+            Self::AutoJoin => auto_join::begin(cluster, params),
         }
     }
 }

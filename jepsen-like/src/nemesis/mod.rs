@@ -7,6 +7,7 @@
 //! A new class is a variant of [`FaultClass`], an arm in its `begin`, and a file here that makes the fault, looks whether it
 //! is in force, and undoes it. [`NodeOrWorkerFault`] is what can happen to one node or command worker of choice.
 
+mod auto_join;
 mod bit_flip;
 mod class;
 mod clock;

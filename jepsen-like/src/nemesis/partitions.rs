@@ -50,6 +50,12 @@ pub(super) fn part(cluster: &mut Cluster, one: usize, other: usize) -> Result<()
     lose(cluster, &[(one, other)], RuleAction::Drop)
 }
 
+/// Cuts a node off from all others.
+pub(super) fn isolate(cluster: &mut Cluster, node: usize) -> Result<(), RunError> {
+    let pairs = with_others(cluster, node);
+    lose(cluster, &pairs, RuleAction::Drop)
+}
+
 /// The datagrams of a node are lost, or all datagrams: gossip stops, Raft goes on.
 pub(super) fn gossip(
     cluster: &mut Cluster,

@@ -21,7 +21,7 @@ fn grow(cluster: &mut Cluster, params: &FaultParams) -> Result<StartedFault, Run
     let first = cluster.nodes.len();
     let mut slowest = Duration::ZERO;
     for index in [first, first + 1] {
-        cluster.add_node()?;
+        cluster.add_node(None)?;
         slowest = slowest.max(add(cluster, index)?);
     }
     let fault = AddVotersFault { first, leads: params.hits_leader };

@@ -21,7 +21,7 @@ use tokio::{
 };
 
 use crate::{
-    BootstrapMode, OpenError, Peer, PeerId,
+    BootstrapMode, CallHandler, JoinStatus, OpenError, Peer, PeerId,
     bootstrap::{
         message::{Greeting, JoinAvailability, Message, Reply},
         obstacle::Obstacle,
@@ -83,6 +83,8 @@ pub(crate) struct Bootstrapper {
     disagrees: std::sync::Mutex<Option<(Peer, Instant)>>,
     /// See [`crate::Replica::obstacle`].
     obstacle: std::sync::Mutex<Option<TrackedObstacle>>,
+    /// See [`Obstacle::AutoJoin`].
+    join_status: std::sync::Mutex<Option<JoinStatus>>,
     /// Set when a promise can't be written. The write isn't tried again.
     failure: watch::Sender<Option<String>>,
 }
@@ -157,6 +159,7 @@ impl Bootstrapper {
             other_cluster: std::sync::Mutex::default(),
             disagrees: std::sync::Mutex::default(),
             obstacle: std::sync::Mutex::default(),
+            join_status: std::sync::Mutex::default(),
             failure,
         })
     }
@@ -226,12 +229,26 @@ impl Bootstrapper {
         met.as_ref().filter(|_| !is_member).map(|met| met.obstacle.clone())
     }
 
+    /// Records how far this node has got with joining by itself.
+    pub(super) fn note_join(&self, status: impl Into<Option<JoinStatus>>) {
+        *self.join_status.lock().expect("no holder of this lock panics") = status.into();
+    }
+
+    /// See [`crate::Replica::join_status`].
+    pub(crate) fn join_status(&self) -> Option<JoinStatus> {
+        self.join_status.lock().expect("no holder of this lock panics").clone()
+    }
+
     /// Records why this node isn't in a cluster yet, and logs the reason once if it persists.
     fn note_obstacle(&self, state: &BootstrapState, rpc_client: &RpcClient, is_listening: bool) {
         let is_free = matches!(state, BootstrapState::Free | BootstrapState::Proposing(_));
         let stranger = rpc_client.stranger().filter(|_| is_free);
         let listening = (is_free && is_listening).then_some(Obstacle::Listening);
         let obstacle = stranger.or(listening).unwrap_or_else(|| self.obstacle_to(state));
+        let obstacle = match (obstacle, self.join_status()) {
+            (Obstacle::NotAdded | Obstacle::ClusterExists(_), Some(it)) => Obstacle::AutoJoin(it),
+            (obstacle, _) => obstacle,
+        };
         let mut met = self.obstacle.lock().expect("no holder of this lock panics");
         match &mut *met {
             Some(met) if met.obstacle == obstacle => {
@@ -416,8 +433,17 @@ impl Bootstrapper {
     ///
     /// # Errors
     /// If a promise can't be written. Nothing was promised then.
-    pub(crate) async fn on_message(&self, message: Message) -> io::Result<Reply> {
+    pub(crate) async fn on_message(
+        &self,
+        from: &Peer,
+        message: Message,
+        owner: &dyn CallHandler,
+    ) -> io::Result<Reply> {
         match message {
+            Message::Join(request) => {
+                let response = owner.on_join(from, request);
+                Ok(Reply::Join { cluster_id: self.identity.cluster_id(), response })
+            }
             Message::Greet(greeting) => {
                 self.hear(greeting).await?;
                 Ok(Reply::Greeting(self.greeting().await))
@@ -695,7 +721,7 @@ fn write(
     }
 }
 
-async fn ask(rpc_client: &RpcClient, to: &Peer, message: &Message) -> Option<Reply> {
+pub(super) async fn ask(rpc_client: &RpcClient, to: &Peer, message: &Message) -> Option<Reply> {
     let body = Bytes::from(codec::encode(message));
     let deadline = Instant::now() + REPLY_TIMEOUT;
     let reply = rpc_client

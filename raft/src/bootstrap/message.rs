@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Peer,
+    JoinRequest, JoinResponse, Peer,
     bootstrap::promise::{ClusterProposal, DeclineReason, ProposalStatus},
 };
 
@@ -30,6 +30,8 @@ pub(crate) enum Message {
         /// The set's attempt number.
         attempt: u64,
     },
+    /// A request of a node that joins by itself. The reply is [`Reply::Join`]. Release 0.5 closes the connection.
+    Join(JoinRequest),
 }
 
 /// A node's introduction of itself and the nodes it knows.
@@ -52,4 +54,8 @@ pub(crate) enum Reply {
     Promised,
     Declined(DeclineReason),
     Status(ProposalStatus),
+    Join {
+        cluster_id: u64,
+        response: JoinResponse,
+    },
 }

@@ -38,6 +38,7 @@
 //! **Not covered.** 2·N or more fresh nodes that can't see each other may found two clusters with the
 //! same name. The clusters' ids differ, so they never mix.
 
+pub(crate) mod auto_join;
 mod driver;
 mod from_copy;
 pub(crate) mod message;
@@ -46,6 +47,7 @@ pub(crate) mod promise;
 mod stuck_warning;
 mod unused_cluster;
 
+pub use auto_join::{JoinRequest, JoinResponse, JoinStatus};
 pub(crate) use driver::{BootstrapOutcome, Bootstrapper};
 pub use from_copy::begin_with_copy;
 pub use obstacle::Obstacle;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::{Peer, net::TrustError};
+use crate::{JoinStatus, Peer, net::TrustError};
 
 /// The reason why a node isn't in a cluster yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,6 +32,8 @@ pub enum Obstacle {
     ClusterExists(Peer),
     /// One of the other nodes was in a cluster, but none is now.
     ClusterGone,
+    /// The node waits to be added, and has `auto_join`.
+    AutoJoin(JoinStatus),
 }
 
 impl fmt::Display for Obstacle {
@@ -63,6 +65,7 @@ impl fmt::Display for Obstacle {
             Self::ClusterExists(Peer { label, address, .. }) => {
                 write!(formatter, "{label} at {address} is in a cluster already")
             }
+            Self::AutoJoin(status) => status.fmt(formatter),
             Self::ClusterGone => {
                 write!(formatter, "it met a cluster earlier, and no server of that cluster answers")
             }

@@ -102,4 +102,10 @@ pub enum ChangeError {
     /// The replica has stopped.
     #[error("this replica has stopped")]
     Stopped,
+    /// A [`crate::VoterChange::Join`] isn't safe without a person. No voter was changed.
+    #[error("{reason}")]
+    NotAutomatic {
+        /// What is in the way.
+        reason: String,
+    },
 }

@@ -3,6 +3,7 @@
 //! ```text
 //!  add      ask its identity ──▶ learner ──▶ caught up? ──▶ joint ──▶ voter
 //!  replace  ask its identity ──▶ learner ──▶ caught up? ──▶ joint ──▶ voter ──▶ the old voter is removed
+//!  join     an add or a replace that the new node asks for, with more checks
 //!  renew    (if it moved or is stuck) ──▶ removed ──▶ learner ──▶ caught up? ──▶ joint ──▶ voter
 //!  remove   (a leader hands over first) ──▶ joint ──▶ learner ──▶ removed
 //! ```

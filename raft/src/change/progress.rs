@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::ChangeError;
-use crate::LogIndex;
+use crate::{LogIndex, Peer};
 
 /// A change of the voters. Nodes send it to each other, so new variants go at the end and the order
 /// stays.
@@ -35,6 +35,14 @@ pub enum VoterChange {
         /// The address of the new node. `None` means the address of the old one.
         address: Option<String>,
     },
+    /// Gives a vote to a node that asks for it: adds it, or replaces the voter with its label and address. It is refused while the
+    /// data of replicas differs. Unlike the other changes, it never takes the vote from a directory to give it back.
+    Join {
+        /// The node that asks. Only this directory is accepted.
+        peer: Peer,
+        /// Whether the node has had its vote. Then this only removes what an interrupted replacement has left behind.
+        is_promoted: bool,
+    },
 }
 
 impl fmt::Display for VoterChange {
@@ -43,6 +51,7 @@ impl fmt::Display for VoterChange {
             Self::Add { label, address } => write!(formatter, "add {label} at {address}"),
             Self::Remove { label } => write!(formatter, "remove {label}"),
             Self::Replace { label, .. } => write!(formatter, "replace {label}"),
+            Self::Join { peer, .. } => write!(formatter, "let {} join", peer.label),
         }
     }
 }

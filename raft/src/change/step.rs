@@ -86,6 +86,7 @@ impl ChangeRunner {
             VoterChange::Replace { label, address } => {
                 self.replace(label, address.as_deref(), &permit).await
             }
+            VoterChange::Join { peer, is_promoted } => self.join(peer, *is_promoted, &permit).await,
         };
         match &made {
             Ok(ChangeOutcome { is_duplicate: true }) => {}
@@ -117,12 +118,62 @@ impl ChangeRunner {
             }
             (met, _) => met?,
         };
-        let voters = peers.iter().filter(|known| known.is_voter).count();
-        if voters >= VOTERS_MAX {
-            return Err(ChangeError::TooMany { limit: VOTERS_MAX });
-        }
+        must_have_room(&peers)?;
         self.add_learner(&newcomer, permit).await?;
         self.promote(&newcomer, permit).await
+    }
+
+    async fn join(
+        &self,
+        peer: &Peer,
+        is_promoted: bool,
+        permit: &ChangePermit,
+    ) -> Result<ChangeOutcome, ChangeError> {
+        self.settle().await?;
+        let peers = self.peers()?;
+        let voters = || peers.iter().filter(|known| known.is_voter).map(|known| &known.peer);
+        if let Some(voter) = voters().find(|voter| voter.id == peer.id) {
+            let had_one = self.remove_same_label_learners(voter).await?;
+            return Ok(ChangeOutcome { is_duplicate: !had_one });
+        }
+        let Peer { label, address, .. } = peer;
+        if is_promoted {
+            return Err(ChangeError::NoSuchVoter { label: label.clone() });
+        }
+        let refused = |reason| Err(ChangeError::NotAutomatic { reason });
+        let has_address = |voter: &Peer| voter.address.eq_ignore_ascii_case(address);
+        if let Some(it) = voters().find(|voter| (voter.label == *label) != has_address(voter)) {
+            let what = if has_address(it) { "address" } else { "name" };
+            return refused(format!(
+                "the voter {} at {} has the same {what}",
+                it.label, it.address
+            ));
+        }
+        let old = voters().find(|voter| voter.label == *label);
+        self.must_agree()?;
+        if self.identify(label, address).await?.id != peer.id {
+            return refused(format!("another server named {label} answers at {address}"));
+        }
+        match old {
+            Some(old) => self.must_be_unresponsive(old).await?,
+            None => must_have_room(&peers)?,
+        }
+        self.must_have_quorum(|_| true).await?;
+        self.add_learner(peer, permit).await?;
+        self.or_remove_learner(peer, self.must_agree()).await?;
+        match old {
+            Some(old) => self.swap(old, peer, permit).await,
+            None => self.promote(peer, permit).await,
+        }
+    }
+
+    /// Fails while the data of replicas differs. A new voter would side with this leader, and so decide whose data is kept.
+    fn must_agree(&self) -> Result<(), ChangeError> {
+        let status = observe::status(&self.raft.metrics().borrow_watched(), 1, &self.me);
+        if self.dialer.fence.divergence(&status.voters, &status.learners).differing.is_empty() {
+            return Ok(());
+        }
+        Err(ChangeError::NotAutomatic { reason: "the servers have different data".to_owned() })
     }
 
     /// Turns a learner that has caught up into a voter.
@@ -236,9 +287,19 @@ impl ChangeRunner {
         }
         self.must_be_unresponsive(&old).await?;
         self.add_learner(&newcomer, permit).await?;
+        self.swap(&old, &newcomer, permit).await
+    }
+
+    /// Gives the vote of `old` to a learner that has caught up.
+    async fn swap(
+        &self,
+        old: &Peer,
+        newcomer: &Peer,
+        permit: &ChangePermit,
+    ) -> Result<ChangeOutcome, ChangeError> {
         let replaced = async {
             // Catching up may take minutes, and the old voter may have come back meanwhile.
-            self.must_be_unresponsive(&old).await?;
+            self.must_be_unresponsive(old).await?;
             self.must_have_quorum(|ids| {
                 ids.remove(&old.id);
                 ids.insert(newcomer.id)
@@ -251,7 +312,7 @@ impl ChangeRunner {
             ]))
             .await
         };
-        let changed = self.or_remove_learner(&newcomer, replaced.await).await?;
+        let changed = self.or_remove_learner(newcomer, replaced.await).await?;
         self.commit(MembershipStep::RemoveNodes(BTreeSet::from([old.id]))).await?;
         Ok(changed)
     }
@@ -436,7 +497,8 @@ impl ChangeRunner {
         if let Err(
             ChangeError::Behind { .. }
             | ChangeError::NoQuorum { .. }
-            | ChangeError::StillHeard { .. },
+            | ChangeError::StillHeard { .. }
+            | ChangeError::NotAutomatic { .. },
         ) = &went
         {
             let gone = MembershipStep::RemoveNodes(BTreeSet::from([newcomer.id]));
@@ -617,6 +679,11 @@ impl ChangeRunner {
             || ChangeError::NotLeader { leader: observe::status(&metrics, 1, &self.me).leader };
         observe::quorum(&metrics, &self.me).map(|quorum| quorum.peers).ok_or_else(not_leader)
     }
+}
+
+fn must_have_room(peers: &[PeerProgress]) -> Result<(), ChangeError> {
+    let voters = peers.iter().filter(|known| known.is_voter).count();
+    (voters < VOTERS_MAX).then_some(()).ok_or(ChangeError::TooMany { limit: VOTERS_MAX })
 }
 
 fn is_heard(known: &PeerProgress) -> bool {

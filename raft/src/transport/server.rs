@@ -20,7 +20,7 @@ use tokio::{
 };
 
 use crate::{
-    CallHandler, Connection, Listener, Net, PeerId,
+    CallHandler, Connection, Listener, Net,
     bootstrap::Bootstrapper,
     codec,
     consensus::{
@@ -394,7 +394,7 @@ impl Server {
                 }
                 frame = reader.next(), if in_hand.len() < REQUESTS_MAX && !is_full => {
                     let Frame { kind, id, body } = frame?;
-                    let response = self.respond(hello.channel, hello.from.id, kind, &body)?;
+                    let response = self.respond(hello, kind, &body)?;
                     in_hand.spawn(in_scope(async move { (id, response.await) }));
                 }
             }
@@ -404,12 +404,11 @@ impl Server {
     /// Responds to one request. The result is `None` if its deadline passed first.
     fn respond(
         &self,
-        channel: ConnectionPurpose,
-        from: PeerId,
+        hello: &Hello,
         kind: FrameKind,
         body: &Bytes,
     ) -> Result<futures_util::future::BoxFuture<'static, Option<Bytes>>, FrameError> {
-        let raft = self.raft.clone();
+        let (raft, channel, from) = (self.raft.clone(), hello.channel, hello.from.id);
         // A pre-vote for term 0 only asks where the log ends.
         let is_question =
             || codec::decode(body).is_ok_and(|it: layout::VoteRequest| it.vote.term == 0);
@@ -449,8 +448,9 @@ impl Server {
             (ConnectionPurpose::Bootstrap, FrameKind::Bootstrap) => {
                 let message = codec::decode(body)?;
                 let bootstrapper = self.bootstrapper.clone();
+                let (from, owner) = (hello.from.clone(), self.calls.clone());
                 Box::pin(respond_by(VOTE_DEADLINE, async move {
-                    bootstrapper.on_message(message).await
+                    bootstrapper.on_message(&from, message, &*owner).await
                 }))
             }
             (_, other) => return Err(FrameError::UnknownKind(other as u8)),

@@ -99,6 +99,7 @@ impl Node {
             in_flight_bytes: raft::options::IN_FLIGHT_BYTES,
             allows_log_reversion: true,
             listen_before_founding: Duration::ZERO,
+            auto_join: None,
         };
         let (disk, net) = (Arc::new(OsDisk), Arc::new(OsNet));
         Self { options, calls: Arc::default(), disk, net, _directory: directory, replica: None }

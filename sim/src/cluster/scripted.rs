@@ -68,6 +68,11 @@ impl Cluster<'_> {
         }
     }
 
+    /// Gives a host's node this name from its next start on.
+    pub fn rename(&self, place: HostIndex, label: &'static str) {
+        *self.hosts[place].body.label.lock().expect("nothing panics in here") = label;
+    }
+
     /// Makes each fsync of a host's log take this long.
     pub fn set_sync_time(&self, place: HostIndex, time: Duration) {
         self.note(&format!("the disk of {} takes {time:?}", HOSTS[place]));

@@ -124,7 +124,7 @@ pub fn follower_hash_differs(script: &mut Script) -> Step {
 }
 
 /// Changes an entry on its way to these followers. It has the effect of a nondeterministic `apply`.
-fn corrupt_an_entry(script: &mut Script, leader: HostIndex, followers: &[HostIndex]) -> Step {
+pub fn corrupt_an_entry(script: &mut Script, leader: HostIndex, followers: &[HostIndex]) -> Step {
     script.expect_divergence();
     for follower in followers {
         script.cluster.links().corrupt(leader, *follower);

@@ -57,6 +57,8 @@ pub struct Script<'a> {
     pub cluster: Cluster<'a>,
     /// The counts of the run.
     pub recorder: Recorder,
+    /// For the script's own choices.
+    pub rng: StdRng,
     oracle: Oracle,
     /// The jobs that the cluster has acknowledged.
     acknowledged: Vec<JobId>,
@@ -76,7 +78,8 @@ impl Script<'_> {
         Self {
             cluster: Cluster::new(seed, config, rng, recorder, &phase, &PhaseProgress::default()),
             recorder: recorder.clone(),
-            oracle: Oracle::new(Some(config.size)),
+            rng: StdRng::seed_from_u64(!seed),
+            oracle: Oracle::new((!config.has_auto_join).then_some(config.size)),
             acknowledged: Vec::new(),
             jobs_created: 0,
             may_diverge: false,

@@ -34,6 +34,8 @@ use crate::{
 
 /// How long a fresh server listens for an existing cluster before it founds one. Its voters call every second.
 const FOUNDING_DELAY: Duration = Duration::from_secs(2);
+/// How long a fresh server with `auto_join` must have found a leader before it asks for a vote. One that crashes at once gets none.
+const AUTO_JOIN_DELAY: Duration = Duration::from_secs(10);
 /// How long to wait for the archive when stopping; it is written a little later than the log.
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -308,6 +310,7 @@ pub(crate) fn raft_options(config: &Config) -> raft::Options {
         in_flight_bytes: raft::options::IN_FLIGHT_BYTES,
         allows_log_reversion: true,
         listen_before_founding: founding_delay(config),
+        auto_join: config.auto_join.then_some(AUTO_JOIN_DELAY),
     }
 }
 

@@ -181,6 +181,7 @@ fn refusal(refused: &ChangeError) -> ApiError {
         ChangeError::InProgress { .. }
         | ChangeError::LastVoter { .. }
         | ChangeError::LabelTaken { .. }
+        | ChangeError::NotAutomatic { .. }
         | ChangeError::Unreachable { .. }
         | ChangeError::OtherCluster { .. }
         | ChangeError::StillHeard { .. }

@@ -8,6 +8,7 @@
 //!   a stop · a transfer · the removal of this voter ────────────▶ LeaderTransfer ◀─────────┘
 //! ```
 
+mod auto_join;
 mod dead_workers;
 mod duties;
 mod evictor;
@@ -17,6 +18,7 @@ mod term_start;
 mod ticks;
 mod voter_changes;
 
+pub(super) use auto_join::JoinHandler;
 pub(super) use dead_workers::DeadWorkerReaper;
 pub(super) use duties::LeaderDuties;
 pub(super) use evictor::FinishedJobEvictor;

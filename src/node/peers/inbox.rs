@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use raft::{CallHandler, PeerId, net::BoxFuture};
+use raft::{CallHandler, JoinRequest, JoinResponse, Peer, PeerId, net::BoxFuture};
 
 use super::calls::{Request, Response};
 
@@ -21,6 +21,9 @@ pub(crate) trait RequestHandler: fmt::Debug + Send + Sync {
         request: Request,
         remaining: Duration,
     ) -> BoxFuture<'static, Response>;
+
+    /// See [`CallHandler::on_join`].
+    fn on_join(&self, from: &Peer, request: JoinRequest) -> JoinResponse;
 }
 
 /// Receives the requests of other nodes. Raft needs it before the node exists; until then it declines every request.
@@ -61,5 +64,10 @@ impl CallHandler for Inbox {
             };
             response.encode()
         })
+    }
+
+    fn on_join(&self, from: &Peer, request: JoinRequest) -> JoinResponse {
+        let node = self.node.get().and_then(Weak::upgrade);
+        node.map_or(JoinResponse::NotLeader(None), |node| node.on_join(from, request))
     }
 }

@@ -1,6 +1,6 @@
 //! The status that this node reports, and whether it is ready.
 
-use raft::{Obstacle, Peer, Role};
+use raft::{JoinStatus, Obstacle, Peer, Role};
 
 use super::DiskShortage;
 use super::troubles::text::count;
@@ -145,6 +145,16 @@ pub(super) fn way_out(me: &Peer, obstacle: &Obstacle) -> String {
         }
         Obstacle::Unconfirmed(peer) => format!("Start {} again.", peer.label),
         Obstacle::ClusterExists(peer) => join(&peer.label),
+        Obstacle::AutoJoin(JoinStatus::NotListed) => join("a server of the cluster"),
+        Obstacle::AutoJoin(JoinStatus::Underway) => "Wait. It takes about 15 seconds, and the time to copy the jobs.".to_owned(),
+        Obstacle::AutoJoin(JoinStatus::NoLeader) => {
+            "Check `join`, and run `queue status` on a server that still has its data. If most voters have lost theirs, save the \
+             jobs there with `queue backup --stale FILE`, and restore the cluster from that file."
+                .to_owned()
+        }
+        Obstacle::AutoJoin(JoinStatus::Refused(_)) => {
+            format!("It keeps trying. `queue status` on another server shows the cluster's problems. To do it by hand: {}", join("that server"))
+        }
         Obstacle::ClusterGone => {
             "Start a server of that cluster. If its data is lost for good, stop all servers, empty their data \
              directories, and start them together."
@@ -158,6 +168,9 @@ fn leader_known(raft: &raft::Status, is_outvoted: bool) -> ReadinessCheck {
         _ if is_outvoted => {
             "this node is fenced, because its data differs from the majority's".to_owned()
         }
+        (Some(leader), Role::Learner) => {
+            format!("{} leads term {}, but this node isn't a voter", leader.label, raft.term)
+        }
         (Some(leader), _) => format!("{} leads term {}", leader.label, raft.term),
         (None, Role::Learner) => {
             "this node isn't a voter and hears no leader: it was removed, or is about to be added"
@@ -165,7 +178,9 @@ fn leader_known(raft: &raft::Status, is_outvoted: bool) -> ReadinessCheck {
         }
         (None, _) => format!("no leader is known in term {}", raft.term),
     };
-    ReadinessCheck { name: "leader_known", is_ok: raft.leader.is_some() && !is_outvoted, detail }
+    // A deployment stops the next server once this one is ready, so that must wait for its vote.
+    let is_ok = raft.leader.is_some() && !is_outvoted && raft.role != Role::Learner;
+    ReadinessCheck { name: "leader_known", is_ok, detail }
 }
 
 fn caught_up(raft: &raft::Status, has_caught_up: bool, is_whole: bool) -> ReadinessCheck {

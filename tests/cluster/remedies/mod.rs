@@ -4,6 +4,7 @@
 
 #![expect(clippy::unwrap_used, reason = "these functions are parts of tests")]
 
+mod auto_join;
 mod data;
 mod jobs;
 mod operator;
@@ -76,5 +77,6 @@ remedies!(Obstacle {
     Obstacle::Distrusted(..) => "the key file must be copied";
     Obstacle::TooFew { .. } | Obstacle::Unconfirmed(_) | Obstacle::ClusterGone => "other servers must be started";
     Obstacle::Listening => "it ends by itself";
+    Obstacle::AutoJoin(_) => "`auto_join.rs` tests its cases";
     Obstacle::NotFree(_) => "the other servers report their own obstacles";
 });

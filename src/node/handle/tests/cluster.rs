@@ -277,6 +277,7 @@ fn options(
         in_flight_bytes: raft::options::IN_FLIGHT_BYTES,
         allows_log_reversion: true,
         listen_before_founding: Duration::ZERO,
+        auto_join: None,
     }
 }
 

@@ -219,11 +219,11 @@ fn outcome(result: Result<CommandReply, Rejection>) -> Outcome {
     Outcome { rev: Rev(7), result }
 }
 
-/// Every error of a change of the voters, except `Unknown`.
+/// Every error of a change of the voters, except `Unknown`, and `NotAutomatic`, which is sent only as a text.
 fn change_errors() -> Vec<raft::ChangeError> {
     use raft::ChangeError::{
-        Behind, InProgress, LabelTaken, LastVoter, NoQuorum, NoSuccessor, NoSuchVoter, NotLeader,
-        OtherCluster, StillHeard, Stopped, TooMany, Unknown, Unreachable,
+        Behind, InProgress, LabelTaken, LastVoter, NoQuorum, NoSuccessor, NoSuchVoter,
+        NotAutomatic, NotLeader, OtherCluster, StillHeard, Stopped, TooMany, Unknown, Unreachable,
     };
     let [label, address, reason] = ["n4", "h:1", "why"].map(str::to_owned);
     let leader = raft::Peer { id: 5, label: label.clone(), address: address.clone() };
@@ -257,6 +257,7 @@ fn change_errors() -> Vec<raft::ChangeError> {
             | Behind { .. }
             | TooMany { .. }
             | NoSuccessor
+            | NotAutomatic { .. }
             | Unknown
             | Stopped => {}
         }

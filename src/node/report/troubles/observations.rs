@@ -1,6 +1,6 @@
 //! A snapshot of a node's knowledge about itself, the other voters and the queues.
 
-use raft::{Divergence, LookupStatus, Obstacle, Peer, Role};
+use raft::{Divergence, JoinStatus, LookupStatus, Obstacle, Peer, Role};
 
 use super::{
     TokenExpiry,
@@ -34,6 +34,8 @@ pub(super) struct Observations {
     pub(super) role: Role,
     /// The reason why this node isn't in a cluster yet, if it isn't.
     pub(super) obstacle: Option<Obstacle>,
+    /// How far this node has got with `auto_join`, until it has a vote.
+    pub(super) join_status: Option<JoinStatus>,
     /// The number of voters that this node's options name for a new cluster.
     pub(super) founders: usize,
     /// The name of the leader, if it is known.
@@ -174,6 +176,7 @@ impl Observations {
         Self {
             role: status.role,
             obstacle: shared.replica.obstacle(),
+            join_status: shared.replica.join_status(),
             founders: node.founders,
             leader: status.leader.map(|leader| leader.label),
             failure: status.failure,

@@ -25,6 +25,9 @@ pub(super) fn troubles(seen: &Observations) -> Vec<Problem> {
     if seen.role == Role::Fresh {
         return vec![in_no_cluster(seen)];
     }
+    if let Some(problem) = joining(seen) {
+        return vec![problem];
+    }
     let of_voters = seen.lagging.iter().map(|voter| of_voter(seen, voter));
     no_leader(seen)
         .into_iter()
@@ -45,6 +48,20 @@ fn in_no_cluster(seen: &Observations) -> Problem {
         format!("{label} isn't in a cluster yet, so it accepts no jobs: {obstacle}."),
         way_out(&seen.me, &obstacle),
     )
+}
+
+/// Reports a node with `auto_join` that has begun to replicate, but has no vote yet.
+fn joining(seen: &Observations) -> Option<Problem> {
+    let status = seen.join_status.clone().filter(|_| seen.role == Role::Learner)?;
+    let me = &seen.me.label;
+    Some(Problem::new(
+        ProblemCode::NoVote,
+        Severity::Critical,
+        me,
+        &format!("{} isn't a voter yet", short(me)),
+        format!("{me} isn't a voter yet: {status}."),
+        way_out(&seen.me, &Obstacle::AutoJoin(status)),
+    ))
 }
 
 /// Reports a node that is a cluster of its own, although its options name others.
