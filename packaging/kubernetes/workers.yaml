@@ -1,4 +1,4 @@
-# Workers for the queue `mail`, as many as its backlog needs. They require KEDA: packaging/README.md.
+# Workers for the queue `mail`, as many as can run its jobs. They require KEDA: docs/kubernetes.md.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -11,8 +11,8 @@ spec:
     metadata:
       labels: {app: mail-worker}
     spec:
-      # More than --drain. A job that takes longer goes back, and its attempt doesn't count.
-      terminationGracePeriodSeconds: 330
+      # --drain, and a minute for reporting results. A job that takes longer is requeued without using an attempt.
+      terminationGracePeriodSeconds: 360
       # The pod's first process then collects the processes that commands leave behind.
       shareProcessNamespace: true
       securityContext:
@@ -25,11 +25,18 @@ spec:
           # Replace the image and the command after `--` with your own. This one returns each payload as its result.
           image: quorate
           imagePullPolicy: IfNotPresent
-          args: [worker, mail, --slots=4, --drain=5m, --, cat]
+          args: [worker, mail, --slots=4, --drain=5m, --liveness-file=/tmp/alive, --, cat]
           env:
             - {name: QUEUE_ADDR, value: "quorate:8770"}
             # A file, so that a new token reaches running workers.
             - {name: QUEUE_ACCESS_TOKEN_FILE, value: /etc/quorate/token}
+          # The worker touches the file every second, even while it drains or the cluster is down.
+          livenessProbe:
+            exec: {command: [sh, -c, "find /tmp/alive -mmin -1 | grep -q ."]}
+            initialDelaySeconds: 10
+            timeoutSeconds: 5
+            # A worker that hangs can't drain.
+            terminationGracePeriodSeconds: 10
           resources:
             requests: {cpu: 100m, memory: 128Mi}
           securityContext:
@@ -62,10 +69,10 @@ spec:
     - type: metrics-api
       authenticationRef: {name: quorate-scaler}
       metadata:
-        # KEDA calls from its own namespace: replace `default` with that of the servers. Running jobs count, so that their workers
-        # stay. Delayed and blocked jobs don't.
-        url: https://quorate.default.svc:8770/work/count?queue=mail&state=pending,claimed,running&paused=false
-        valueLocation: count
-        # Jobs for each worker.
-        targetValue: "20"
+        # KEDA calls from its own namespace: replace `default` with that of the servers.
+        url: https://quorate.default.svc:8770/queues/mail
+        # The jobs that are running or could be claimed now.
+        valueLocation: demand
+        # Jobs per worker: the same as --slots.
+        targetValue: "4"
         authMode: bearer

@@ -3,6 +3,7 @@
 //! Each page for operators has one test, which takes the page's blocks (`page.rs`), runs them on a closed cluster of machines that
 //! are folders with loopback addresses (`site.rs`), and checks their effect. It fails while a block of the page is left over.
 //! `packaging/test/install.sh` runs the blocks with `sudo` once more, on machines with the package and systemd.
+//! `packaging/test/kubernetes/run` runs the blocks that need Kubernetes.
 //!
 //! A block that can't run has the line `<!-- not run: REASON -->` before it. Each test prints those blocks, and how many ran.
 
@@ -17,6 +18,7 @@ mod foreign;
 #[path = "../cli/harness.rs"]
 mod harness;
 mod inline;
+mod kubernetes;
 mod links;
 mod metrics;
 mod packaging;

@@ -47,7 +47,7 @@ fn the_pods_have_certificates_for_all_their_names_and_workers_do_a_job() {
         ));
     }
 
-    // KEDA counts the backlog, and a worker does it.
+    // KEDA reads the demand, and a worker does the job.
     let scaled = part_of(WORKERS, "ScaledObject");
     let trigger = &scaled["spec"]["triggers"][0]["metadata"];
     let url = text(&trigger["url"]).replace(".default.", ".shop.");
@@ -57,8 +57,9 @@ fn the_pods_have_certificates_for_all_their_names_and_workers_do_a_job() {
         "curl -fsS --cacert cluster.pem --oauth2-bearer \"$(cat scaler.token)\" --connect-to ::10.0.0.2: '{url}' | jq .{}",
         text(&trigger["valueLocation"])
     );
+    operator.sh("queue add --queue mail --delay 1h");
     assert_eq!(client.json(&count), 0);
-    operator.sh("queue add --queue mail --id j --payload 7; queue add --queue mail --delay 1h");
+    operator.sh("queue add --queue mail --id j --payload 7");
     assert_eq!(client.json(&count), 1);
     client.write(
         "/etc/quorate/token",
@@ -69,7 +70,7 @@ fn the_pods_have_certificates_for_all_their_names_and_workers_do_a_job() {
         worker["env"].as_array().unwrap().iter().map(|it| (text(&it["name"]), text(&it["value"])));
     let command =
         command(variables, &json!(["queue"]), &worker["args"]).replace("quorate:", "10.0.0.2:");
-    let _worker = client.start(&Block::new(WORKERS, command));
+    let _worker = client.start(&Block::new(WORKERS, command).with("/tmp/alive", "alive"));
     client.await_output(&count, "0");
     assert_eq!(operator.json("queue get j -o json")["result"], 7);
 }

@@ -10,7 +10,7 @@ use std::{
 };
 
 /// The pages for operators, each with its name in [`INSTALL`].
-pub(crate) const PAGES: [(&str, &str); 8] = [
+pub(crate) const PAGES: [(&str, &str); 9] = [
     ("cluster", "docs/cluster.md"),
     ("security", "docs/security.md"),
     ("production", "docs/production.md"),
@@ -19,6 +19,7 @@ pub(crate) const PAGES: [(&str, &str); 8] = [
     ("troubleshooting", "docs/troubleshooting.md"),
     ("metrics", "docs/metrics.md"),
     ("packaging", "packaging/README.md"),
+    ("kubernetes", "docs/kubernetes.md"),
 ];
 /// The script that runs blocks as root. It takes them with `$(PAGE 'WORDS')`.
 const INSTALL: &str = "packaging/test/install.sh";
@@ -103,6 +104,12 @@ impl Page {
     pub(crate) fn skip(&self, words: &str, package: &str) {
         let reason = format!("skipped: it needs the package {package}");
         self.taken.lock().unwrap().insert(self.find(words), Some(reason));
+    }
+
+    /// Notes that a script outside these tests runs a block.
+    #[track_caller]
+    pub(crate) fn leave_to(&self, script: &str, words: &str) {
+        self.taken.lock().unwrap().insert(self.find(words), Some(format!("run only by {script}")));
     }
 
     #[track_caller]

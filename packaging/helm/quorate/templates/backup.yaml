@@ -30,7 +30,11 @@ spec:
                 # The uploader finds only a verified file, under a name that replaces no earlier backup.
                 - |
                   file=/backup/{{ $name }}-$(date -u +%Y-%m-%dT%H%M%SZ).backup
-                  queue backup --timeout 1m "$file"
+                  # A network policy may admit a new pod only after some seconds. Exit code 5 means unavailable.
+                  until queue backup --timeout 1m "$file"; do
+                    [ $? = 5 ] && [ $((tries += 1)) -lt 6 ] || exit 1
+                    sleep 5
+                  done
                   queue backup --verify "$file"
               env:
                 - {name: QUEUE_ADDR, value: "{{ $name }}:8770"}

@@ -86,7 +86,9 @@ spec:
             - --listen={{ include "quorate.listenHost" . }}:8770
             - --peer-listen={{ include "quorate.listenHost" . }}:8771
             - --peer-advertise=$(POD).{{ $name }}-peers:8771
+            {{- if gt (len $join) 1 }}
             - --join={{ join "," $join }}
+            {{- end }}
             - --bootstrap-expect={{ .Values.replicas }}
             # Programs such as curl and Prometheus require the names of the Service and the pod in the certificate.
             - --host-names={{ $name }},{{ $name }}.$(NAMESPACE),{{ $name }}.$(NAMESPACE).svc,{{ $name }}.$(DOMAIN),$(POD_IP)
