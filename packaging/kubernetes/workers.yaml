@@ -25,7 +25,7 @@ spec:
           # Replace the image and the command after `--` with your own. This one returns each payload as its result.
           image: quorate
           imagePullPolicy: IfNotPresent
-          args: [worker, mail, --slots=4, --drain=5m, --liveness-file=/tmp/alive, --, cat]
+          args: [worker, mail, --concurrency=4, --drain=5m, --liveness-file=/tmp/alive, --, cat]
           env:
             - {name: QUEUE_ADDR, value: "quorate:8770"}
             # A file, so that a new token reaches running workers.
@@ -73,6 +73,6 @@ spec:
         url: https://quorate.default.svc:8770/queues/mail
         # The jobs that are running or could be claimed now.
         valueLocation: demand
-        # Jobs per worker: the same as --slots.
+        # Jobs per worker: the same as --concurrency.
         targetValue: "4"
         authMode: bearer

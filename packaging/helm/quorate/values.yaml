@@ -29,8 +29,9 @@ extraVolumes: []
 extraVolumeMounts: []
 
 resources:
-  requests: {cpu: 250m, memory: 1Gi}
+  requests: {cpu: 250m}
   # A server rejects new jobs at 70% of this limit. Without a limit, it counts the whole node's memory.
+  # Kubernetes uses the limit as the request too.
   limits: {memory: 1Gi}
 
 # Must exceed 5 s plus the settings `leave_ms` and `drain_ms`.
@@ -44,7 +45,7 @@ storage:
   # Labels for the volume claims.
   labels: {}
 
-# `any` listens on IPv4 and IPv6. Use `IPv4` on nodes whose kernel has no IPv6, and with the image of release 0.5.
+# `any` listens on IPv4 and IPv6. The image of release 0.5 requires `IPv4` in an IPv4 network, or its gossip doesn't start.
 ipFamily: any
 clusterDomain: cluster.local
 

@@ -1,20 +1,20 @@
 # Gives every value of the chart another value than its default.
-image: {repository: registry.example.org/quorate, tag: "1.0", pullPolicy: Always, pullSecrets: [registry]}
+image: {repository: "registry.example.org:5000/quorate", tag: "1.0", pullPolicy: Always, pullSecrets: [registry]}
 replicas: 5
 scaleDownTimeoutSeconds: 1000000
 existingSecret: key
 holdUpgrade: true
-settings: {log_format: json, gossip: false, archive_max_bytes: 10000000000, tls_cert_file: /tls/tls.crt, tls_key_file: /tls/tls.key}
+settings: {drain_ms: 80000, gossip: false, archive_max_bytes: 10000000000, tls_cert_file: /tls/tls.crt, tls_key_file: /tls/tls.key}
 hostNames: [queue.example.org]
 extraVolumes: [{name: tls, secret: {secretName: tls}}]
 extraVolumeMounts: [{name: tls, mountPath: /tls}]
-resources: {limits: {memory: 4Gi}}
+resources: {requests: {memory: 4000M}, limits: {memory: 4Gi}}
 terminationGracePeriodSeconds: 90
 storage: {size: 1Ti, className: fast, labels: {velero.io/exclude-from-backup: "true"}}
 ipFamily: IPv4
 clusterDomain: example.internal
 user: 1000680000
-podLabels: {team: shop, app: ignored}
+podLabels: {team: shop}
 podAnnotations: {owner: shop}
 priorityClassName: high
 nodeSelector: {pool: storage}

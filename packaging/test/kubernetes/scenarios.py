@@ -142,19 +142,20 @@ def two_volumes_lost() -> None:
 
     it.run(it.queue("add --id after-the-backup"))
     jobs = it.jobs()
-    it.run("kubectl delete pvc data-quorate-1 data-quorate-2 --wait=false; kubectl delete pod quorate-1 quorate-2")
-    wait_for("the empty servers", lambda: it.status("quorate-1") and it.status("quorate-2"))
-    stays_true("two fresh servers", lambda: all(it.status(f"quorate-{n}")["role"] == "fresh" for n in (1, 2)), 4 * JOIN_DELAY)
-    assert it.status()["leader_id"] is None
+    it.run("kubectl delete pvc data-quorate-0 data-quorate-1 --wait=false; kubectl delete pod quorate-0 quorate-1")
+    wait_for("the empty servers", lambda: it.status("quorate-0") and it.status("quorate-1"))
+    stays_true("two fresh servers", lambda: all(it.status(f"quorate-{n}")["role"] == "fresh" for n in (0, 1)), 4 * JOIN_DELAY)
+    assert it.status("quorate-2")["leader_id"] is None
     assert not it.get("statefulset quorate")["status"].get("readyReplicas")
-    for server in ("quorate-0", "quorate-1"):
+    for server in ("quorate-1", "quorate-2"):
         advice = " ".join(f"{problem['text']} {problem['mend']}" for problem in it.status(server)["troubles"])
         assert "queue backup --stale" in advice and "restore" in advice, advice
     say(f"after {4 * JOIN_DELAY} s, nothing has joined, and the survivor and an empty server name the recovery")
-    it.run(UPGRADE)
-    say("the hook lets an upgrade pass while there is no leader")
+    it.run(f"{UPGRADE}; helm rollback quorate")
+    say("an upgrade and a rollback pass while there is no leader")
 
-    it.run(block("> rescued.backup"))
+    ((survivor, revision),) = re.findall(r"(\S+) rev ([1-9]\d*)", it.run(block("grep '^rev'")))
+    assert it.run(block("> rescued.backup").replace("POD", survivor)) == f"{len(jobs)} {revision}"
     sh(f"install -m 644 {it.folder}/rescued.backup {sandbox.STORAGE}/{it.name}/backups")
     it.run(block("helm uninstall"))
     restore(it, "rescued.backup")
@@ -208,6 +209,15 @@ def scaling() -> None:
     it.run("cp neighbour.key cluster.key")
     assert it.pod("quorate-0") is neighbour and it.status()["voters"] == ["quorate-0"] and not it.jobs()
     say("scaled from 5 to 1; the other release is unchanged")
+
+    it.run(f"{upgrade} --set scaleDownTimeoutSeconds=5; {upgrade}")
+    it.run("kubectl delete service jobs-quorate-peers")
+    it.fails("helm rollback jobs")
+    assert "no server names the voters" in it.pods("jobs-quorate-scale-down")[-1].log.read_text()
+    it.run("kubectl delete job jobs-quorate-scale-down; helm uninstall jobs --wait")
+    it.run(f"""helm template jobs {CHART} --show-only templates/scale-down.yaml | kubectl create --filename -
+        kubectl wait --for=condition=complete job/jobs-quorate-scale-down --timeout=1m""")
+    say("the hook fails if it can't find the servers, and passes if nothing is installed")
 
 
 def integrations() -> None:
@@ -275,11 +285,19 @@ def current_version() -> tuple[str, int]:
 
 
 def released_manifest_to_manifest() -> None:
-    """Upgrade release 0.5 in place with `kubectl apply`."""
+    """Upgrade release 0.5 in place with `kubectl apply`, grow it by hand, and adopt it with fewer replicas."""
     it, load = install_release("apply")
     it.run(block("kubernetes/quorate.yaml"))
     wait_for("the new log version", lambda: versions(it) == {current_version()})
     load.step("applied the new manifest")
+    it.run("kubectl scale statefulset/quorate --replicas 5")
+    wait_for("the new servers", lambda: it.status("quorate-3") and it.status("quorate-4"))
+    for n in (3, 4):
+        it.run(block("queue add-voter").replace("-3", f"-{n}"))
+    it.await_voters(5)
+    it.run(block("--take-ownership").replace("0.5.0", current_version()[0]))
+    it.await_voters(3)
+    load.step("added two voters by hand; an adoption with three replicas removed them")
     load.finish()
 
 

@@ -39,7 +39,8 @@ spec:
       initContainers:
         - name: download
           {{- $env := list (dict "name" "BACKUP_FILE" "value" .) }}
-          {{- include "quorate.transfer" (dict "container" $.Values.restore.downloader "value" "restore.downloader" "env" $env) | nindent 10 }}
+          {{- $downloader := dict "container" $.Values.restore.downloader "value" "restore.downloader" "env" $env }}
+          {{- include "quorate.transfer" $downloader | nindent 10 }}
       containers:
         - name: restore
           {{- include "quorate.container" $ | nindent 10 }}

@@ -1,10 +1,15 @@
-{{- /* A rollback runs the hook as it was rendered for the older revision, so only the script can know whether servers will go. */ -}}
+{{- /* A rollback runs the hook as it was rendered for the older revision, and `helm template` can't see the StatefulSet. In both
+cases, only the script can know whether servers will go. An installation deletes servers if it adopts a larger StatefulSet. */}}
+{{- $events := "pre-upgrade,pre-rollback" }}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "quorate.name" .) }}
+{{- $events = gt (int .spec.replicas) (int $.Values.replicas) | ternary "pre-install,pre-upgrade,pre-rollback" "pre-rollback" }}
+{{- end -}}
 apiVersion: batch/v1
 kind: Job
 metadata:
   {{- include "quorate.metadata" (dict "root" . "suffix" "scale-down") | nindent 2 }}
   annotations:
-    helm.sh/hook: pre-upgrade,pre-rollback
+    helm.sh/hook: {{ $events }}
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   backoffLimit: 0

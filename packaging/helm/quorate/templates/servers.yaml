@@ -49,7 +49,8 @@ spec:
   template:
     metadata:
       labels:
-        {{- merge (dict "app" $name) .Values.podLabels | toYaml | nindent 8 }}
+        app: {{ $name }}
+        {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
       annotations:
         {{- merge dict .Values.podAnnotations (dict "backup.velero.io/backup-volumes-excludes" "data") | toYaml | nindent 8 }}
     spec:
