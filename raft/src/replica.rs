@@ -320,7 +320,7 @@ impl<S: StateMachine> Replica<S> {
         self.inner.lagging.clone()
     }
 
-    /// Returns another node that uses this node's label and has contacted it within the last minute. No cluster
+    /// Returns another node that uses this node's label and has contacted it in the last seconds. No cluster
     /// accepts both.
     pub fn namesake(&self) -> Option<Peer> {
         self.inner.bootstrapper.namesake()

@@ -626,6 +626,7 @@ export type Queue = {
   dead_letters_after?: number;
   dead_letters_to?: QueueName;
   default_lease_ms: number | null;
+  demand?: number;
   jobs: number;
   leased: number;
   max_age_ms?: number;
@@ -671,6 +672,7 @@ export type QueueResponse = {
   dead_letters_after?: number;
   dead_letters_to?: QueueName;
   default_lease_ms: number | null;
+  demand?: number;
   jobs: number;
   leased: number;
   max_age_ms?: number;
@@ -860,7 +862,7 @@ export type SchedulesResponse = {
   schedules: Array<Schedule>;
 };
 
-export type Scope = "read" | "add" | "claim" | "manage" | "work" | "admin";
+export type Scope = "read" | "add" | "claim" | "manage" | "work" | "admin" | "backup";
 
 export type ServerFitness = {
   obstacle?: string;
@@ -902,6 +904,7 @@ export type SetQueueResponse = {
   dead_letters_after?: number;
   dead_letters_to?: QueueName;
   default_lease_ms: number | null;
+  demand?: number;
   duplicate?: boolean;
   jobs: number;
   leased: number;

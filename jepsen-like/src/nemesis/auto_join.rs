@@ -13,7 +13,7 @@ use crate::{cluster::Cluster, exit::RunError, network::run_tool};
 
 /// How long a node may take to get its vote, and how long one that must stay out is watched. A node asks after ten seconds.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(45);
-const PATIENCE: Duration = Duration::from_secs(14);
+const STAY_OUT_TIME: Duration = Duration::from_secs(14);
 const PARTITION: Duration = Duration::from_secs(3);
 
 /// Wipes a node and interrupts its join. Then its old directory returns beside a node with its name, and it is wiped again.
@@ -41,7 +41,7 @@ fn play(cluster: &mut Cluster, victim: usize) -> Result<FaultEvidence, RunError>
     cluster.start_node(victim)?;
     cluster.add_node(Some(label.clone()))?;
     let is_in = || is_ready(cluster, victim) || is_ready(cluster, count);
-    require(!holds_by(Instant::now() + PATIENCE, is_in), || {
+    require(!holds_by(Instant::now() + STAY_OUT_TIME, is_in), || {
         format!("the old directory of {label}, or another node with its name, got a vote")
     })?;
     cluster.forget_last_node();

@@ -62,7 +62,7 @@ pub enum JoinResponse {
     Pending,
     /// The node is a voter.
     Done,
-    /// The change wasn't made, for this reason.
+    /// The change certainly wasn't made, for this reason.
     Refused(String),
 }
 
@@ -71,7 +71,7 @@ pub enum JoinResponse {
 pub enum JoinStatus {
     /// Its seeds lack its own address, so it doesn't ask.
     NotListed,
-    /// It finds no leader.
+    /// It has found a cluster that has no leader.
     NoLeader,
     /// It waits for its turn, or is being added.
     Underway,
@@ -200,6 +200,8 @@ impl Joiner {
                         if refusal.as_ref() != Some(&reason) {
                             tracing::warn!(reason, "this node couldn't join, and will ask again");
                         }
+                        // A vote that comes now is an operator's change.
+                        self.has_asked.store(false, Relaxed);
                         due_at = Instant::now() + backoff;
                         (backoff, refusal) = (BACKOFF_MAX.min(2 * backoff), Some(reason));
                     }
@@ -239,14 +241,17 @@ impl Joiner {
             let reason = "the servers in `join` belong to different clusters";
             return Err(JoinStatus::Refused(reason.to_owned()));
         }
-        if leader.is_none()
-            && let Some(address) = named
-            && let Some((id, JoinResponse::Pending)) = self.ask(&address, JoinRequest::Probe).await
-            && clusters.contains(&id)
-        {
-            leader = Some(address);
+        let silent =
+            |who| JoinStatus::Refused(format!("{who} doesn't respond, or runs release 0.5"));
+        match (leader, named) {
+            (Some(leader), _) => Ok(leader),
+            (None, Some(address)) => match self.ask(&address, JoinRequest::Probe).await {
+                Some((id, JoinResponse::Pending)) if clusters.contains(&id) => Ok(address),
+                _ => Err(silent(format!("the leader at {address}"))),
+            },
+            (None, None) if clusters.is_empty() => Err(silent("the cluster in `join`".to_owned())),
+            (None, None) => Err(JoinStatus::NoLeader),
         }
-        leader.ok_or(JoinStatus::NoLeader)
     }
 
     /// Returns the cluster id and the response of the node at `address`.

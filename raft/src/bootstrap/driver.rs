@@ -55,9 +55,7 @@ const PEER_TTL: Duration = Duration::from_secs(30);
 /// How often a node that founds nothing asks the others: whether the cluster that it met still exists, or
 /// whether the addresses in its settings are right.
 const BARRED_PAUSE: Duration = Duration::from_secs(1);
-/// How long a node with the same name is reported after its last message.
-const NAME_CONFLICT_TTL: Duration = Duration::from_mins(1);
-/// How long a node that waits, or one of another cluster, is reported after its last call. It calls every second.
+/// How long a node that waits, has the same name or is in another cluster is reported after its last call. It calls every second.
 const CALLER_TTL: Duration = Duration::from_secs(5);
 /// The most nodes and addresses that are remembered, so that unknown peers can't use up memory.
 const KNOWN_MAX: usize = 64;
@@ -174,7 +172,7 @@ impl Bootstrapper {
     /// See [`crate::Replica::namesake`].
     pub(crate) fn namesake(&self) -> Option<Peer> {
         let namesake = self.namesake.lock().expect("no holder of this lock panics");
-        let lately = namesake.as_ref().filter(|(_, at)| at.elapsed() < NAME_CONFLICT_TTL);
+        let lately = namesake.as_ref().filter(|(_, at)| at.elapsed() < CALLER_TTL);
         lately.map(|(peer, _)| peer.clone())
     }
 
@@ -254,7 +252,10 @@ impl Bootstrapper {
             Some(met) if met.obstacle == obstacle => {
                 if !met.is_logged && met.since.elapsed() > ROUND_TIMEOUT {
                     met.is_logged = true;
-                    if let Obstacle::HttpPort(_) | Obstacle::Distrusted(..) = obstacle {
+                    if let Obstacle::HttpPort(_)
+                    | Obstacle::Distrusted(..)
+                    | Obstacle::OtherName(..) = obstacle
+                    {
                         tracing::warn!("this node isn't in a cluster yet: {obstacle}");
                     } else {
                         tracing::info!("this node isn't in a cluster yet: {obstacle}");

@@ -11,6 +11,8 @@ pub enum Obstacle {
     HttpPort(String),
     /// The node at this address and this node don't trust each other.
     Distrusted(String, TrustError),
+    /// The node at this address belongs to a cluster with this name, which isn't this node's.
+    OtherName(String, String),
     /// The node waits until a cluster adds it.
     NotAdded,
     /// The node could found a cluster, and first waits for the call of an existing one.
@@ -46,6 +48,12 @@ impl fmt::Display for Obstacle {
                 )
             }
             Self::Distrusted(address, reason) => write!(formatter, "{address} runs, but {reason}"),
+            Self::OtherName(address, name) => {
+                write!(
+                    formatter,
+                    "{address} runs, but its `cluster` is {name:?}, unlike this node's"
+                )
+            }
             Self::NotAdded => write!(formatter, "it waits until you add it to a cluster"),
             Self::Listening => write!(formatter, "it checks that no existing cluster calls it"),
             Self::TooFew { known, voters } => {

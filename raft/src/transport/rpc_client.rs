@@ -26,7 +26,7 @@ use crate::{
     CallError, Obstacle, Peer,
     transport::{
         frame::{Frame, FrameError, FrameKind, WRITE_BYTES},
-        hello::ConnectionPurpose,
+        hello::{ConnectionPurpose, RefusalReason},
         link::{CLIENT_IDLE, DialError, Dialer, PeerConnection},
         redial::ReconnectBackoff,
     },
@@ -82,7 +82,7 @@ impl RpcClient {
         Self { dialer, open: Mutex::new(Some(PeerRequestQueues::new())), strangers: Arc::default() }
     }
 
-    /// Returns what responded recently instead of a peer: an HTTP server, or a node that isn't trusted.
+    /// Returns what responded recently instead of a peer: an HTTP server, or a node that isn't trusted or has another cluster name.
     pub(crate) fn stranger(&self) -> Option<Obstacle> {
         let strangers = self.strangers.lock().expect("no holder of this lock panics");
         let lately = strangers.values().find(|(_, at)| at.elapsed() < STRANGER_KNOWN_FOR);
@@ -178,6 +178,9 @@ async fn run(
                 let address = || peer.address.clone();
                 let obstacle = match error {
                     DialError::Frame(FrameError::Http) => Some(Obstacle::HttpPort(address())),
+                    DialError::Refused(RefusalReason::Cluster { ours }) => {
+                        Some(Obstacle::OtherName(address(), ours))
+                    }
                     _ => error.distrust().map(|reason| Obstacle::Distrusted(address(), reason)),
                 };
                 if let Some(obstacle) = obstacle {

@@ -22,7 +22,7 @@ use crate::{
 /// How long a server may take to get its vote, with a fault in between.
 const JOINING: Duration = Duration::from_secs(30);
 /// A server that hasn't got a vote after this time won't get one.
-const PATIENCE: Duration = Duration::from_secs(7);
+const STAY_OUT_TIME: Duration = Duration::from_secs(7);
 const TICK: Duration = Duration::from_millis(1);
 
 /// Three founders grow to the full size. Then every case happens once, in any order.
@@ -59,7 +59,9 @@ pub fn while_replicas_differ(script: &mut Script) -> Step {
     script.wait_for_alarm(ProblemCode::ReplicasDiffer, fenced, STEP_TIMEOUT)?;
     wipe(script, wiped)?;
     require_no_change(script)?;
-    order(script, VoterChange::Replace { label: HOSTS[wiped].to_owned(), address: None })
+    order(script, VoterChange::Replace { label: HOSTS[wiped].to_owned(), address: None })?;
+    script.settle()?;
+    require(audited_joins(script, wiped)? == 0, "an operator's change is audited as a join")
 }
 
 fn wipe_is_audited(script: &mut Script) -> Step {
@@ -146,7 +148,7 @@ fn majority_is_wiped(script: &mut Script) -> Step {
     let victims = 0..=script.cluster.size() / 2;
     victims.clone().for_each(|place| script.cluster.stop(place));
     let images: Vec<_> = victims.clone().map(|it| wipe(script, it)).collect::<Step<_>>()?;
-    script.sleep(PATIENCE)?;
+    script.sleep(STAY_OUT_TIME)?;
     for place in victims {
         let is_fresh = script.raft(place, |raft| raft.role) == Some(Role::Fresh);
         require(is_fresh, "a server got into a cluster without a quorum")?;
@@ -214,7 +216,7 @@ fn voters(script: &mut Script) -> Step<Vec<PeerId>> {
 
 fn require_no_change(script: &mut Script) -> Step {
     let before = voters(script)?;
-    script.sleep(PATIENCE)?;
+    script.sleep(STAY_OUT_TIME)?;
     require(voters(script)? == before, "the voters changed by themselves")
 }
 
@@ -241,7 +243,9 @@ fn audited_joins(script: &mut Script, place: HostIndex) -> Step<usize> {
     script.sleep(Duration::from_secs(2))?;
     let count = move |state: &State| {
         let records = state.audit().before(u64::MAX).map(|(_, record)| record);
-        records.filter(|it| &*it.call == "auto_join" && it.from.starts_with(HOSTS[place])).count()
+        records
+            .filter(|it| it.call.ends_with("/auto_join") && it.from.starts_with(HOSTS[place]))
+            .count()
     };
     let read = script.call(place, async move |handle| {
         handle.read(Consistency::Linearizable, STEP_TIMEOUT / 2, count).await.map(|it| it.value)

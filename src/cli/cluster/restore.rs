@@ -43,8 +43,8 @@ const PIECE_BYTES: usize = 256 << 10;
 const NOTES: &str = "\
 The data directory has to be empty. Afterwards, start this node as usual: it is a cluster with one
 voter. Start the other nodes with empty directories and `--join`, and add each with `queue
-add-voter`. Other nodes will reach this one at `--peer-advertise` (default: `--peer-listen`), so
-set it correctly now.
+add-voter`, unless they have `--auto-join`. Other nodes will reach this one at `--peer-advertise`
+(default: `--peer-listen`), so set it correctly now.
 
 A backup doesn't contain the cluster key. If the key differs from the old cluster's, every client
 needs `queue token repin`. A backup that is compressed or comes from a pipe is first copied beside

@@ -152,6 +152,7 @@ pub(super) fn pairs(queue: &Queue) -> Vec<(String, String)> {
         pairs.push(("private".to_owned(), "true".to_owned()));
     }
     for (name, value) in [
+        ("demand", queue.demand),
         ("reserve_after_ms", queue.reserve_after_ms),
         ("share_max_leased", queue.share_max_leased),
         ("share_rate", queue.share_rate.map(u64::from)),

@@ -1,4 +1,4 @@
-//! The file whose age tells a liveness probe that a worker isn't stuck.
+//! The file whose age tells a liveness probe that a worker's main thread runs.
 
 use std::{
     fs::File,
@@ -32,7 +32,7 @@ impl LivenessFile {
         Ok(Self(Some((path, ticks))))
     }
 
-    /// Touches the file when that is due. Call it from the task that claims jobs, so that it stops with that task.
+    /// Touches the file when that is due. Call it from the task that claims jobs, so that it stops if that task blocks.
     pub(super) async fn touch_when_due(&mut self) {
         let Some((path, ticks)) = &mut self.0 else { return pending().await };
         ticks.tick().await;

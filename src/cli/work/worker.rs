@@ -123,7 +123,7 @@ pub(crate) struct WorkerArgs {
     /// Run the command as a workflow: each `queue step` has its own retries, and its final error is saved like a result.
     #[arg(long, conflicts_with = "post")]
     workflow: bool,
-    /// Touch this file every second unless the worker is stuck, for a liveness probe. An outage of the servers doesn't stop that.
+    /// Touch this file every second, for a liveness probe. That stops if the worker's process hangs, but not if the servers do.
     #[arg(long, value_name = "PATH")]
     liveness_file: Option<PathBuf>,
     #[command(flatten)]

@@ -722,7 +722,7 @@ fn tokens() -> Vec<Route> {
             .query::<ReadQuery>(&["consistency"])
             .returns::<TokensResponse>(),
         Route::new(Method::POST, "/tokens", ADMIN, tokens::create)
-            .audits(&["name", "scopes", "expires_in_ms"])
+            .audits(&["name", "scopes", "queues", "expires_in_ms"])
             .fails(&[Code::IdConflict])
             .with_summary(
                 "Creates an access token, and returns its secret, which no other call shows.",

@@ -124,13 +124,19 @@ impl Handle {
     /// half of `hold` to send a copy, so that the caller's own timeout doesn't end the backup.
     ///
     /// # Errors
-    /// Like [`Handle::read`]; [`NotAppliedReason::Overloaded`] while another backup runs.
+    /// Like [`Handle::read`]; [`NotAppliedReason::Overloaded`] while another backup runs, and [`NotAppliedReason::NotReady`] at a node without data.
     pub async fn backup(
         &self,
         consistency: Consistency,
         hold: Duration,
         on_damage: DamagedPayloads,
     ) -> Result<Backup, Unavailable> {
+        // Its empty backup would verify, and could replace a good one.
+        if consistency == Consistency::Stale
+            && self.shared().replica.status_now().applied_index == 0
+        {
+            return Err(Unavailable::NotApplied(NotAppliedReason::NotReady));
+        }
         let slot = self.node().backups.enter().map_err(Unavailable::NotApplied)?;
         let freeze = |machine: &Machine| (machine.state().freeze(), machine.statistics().clone());
         let frozen = self.read_machine(consistency, hold, freeze).await?;

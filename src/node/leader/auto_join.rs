@@ -7,8 +7,8 @@ use std::{
 };
 
 use raft::{
-    ChangeError, ChangeState, JoinRequest, JoinResponse, Peer, PeerId, StateMachine as _,
-    VoterChange,
+    ChangeError, ChangeOutcome, ChangeState, JoinRequest, JoinResponse, Peer, PeerId,
+    StateMachine as _, VoterChange,
 };
 use tokio::{sync::watch, time::Instant};
 
@@ -20,8 +20,8 @@ use crate::{
 /// The most nodes whose last change is remembered until they ask again.
 const CHANGES_MAX: usize = 64;
 const AUDIT_TIMEOUT: Duration = Duration::from_secs(30);
-/// The call in the audit.
-const CALL: &str = "auto_join";
+/// The call in the audit. Its path begins like those of the other changes of the voters, for programs that watch these.
+const CALL: &str = "JOIN /cluster/auto_join";
 
 /// Responds to the nodes that join by themselves.
 #[derive(Debug)]
@@ -65,8 +65,8 @@ impl JoinHandler {
             Some(ChangeState::Ended(Ok(_))) => return JoinResponse::Done,
             Some(ChangeState::Ended(Err(error))) => {
                 changes.remove(&peer.id);
-                // The node may have lost and regained the leadership since.
-                if !matches!(error, ChangeError::NotLeader { .. }) {
+                // After these two, the node may have its vote.
+                if !matches!(error, ChangeError::NotLeader { .. } | ChangeError::Unknown) {
                     return JoinResponse::Refused(error.to_string());
                 }
             }
@@ -98,7 +98,9 @@ async fn audit(
     mut state: watch::Receiver<ChangeState>,
 ) {
     let ended = state.wait_for(|state| matches!(state, ChangeState::Ended(_))).await;
-    if !ended.is_ok_and(|state| matches!(*state, ChangeState::Ended(Ok(_)))) {
+    // A node that had its vote already may have got it from an operator.
+    let made = ChangeState::Ended(Ok(ChangeOutcome { is_duplicate: false }));
+    if !ended.is_ok_and(|state| *state == made) {
         return;
     }
     let details = serde_json::json!({"node_id": peer.label, "peer_addr": peer.address}).to_string();
@@ -116,7 +118,7 @@ async fn audit(
         rev: None,
         left_out: 0,
     };
-    let request_id = RequestId::parse(&format!("{CALL}:{:x}", peer.id)).expect("it is a name");
+    let request_id = RequestId::parse(&format!("auto_join:{:x}", peer.id)).expect("it is a name");
     let command = Command::Operate(Operation { request_id, action: Action::Audit(vec![record]) });
     if shared.replica.look(|machine| machine.version()) >= command.since()
         && let Err(error) = requests.submit(&[command], Instant::now() + AUDIT_TIMEOUT).await

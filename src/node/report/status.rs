@@ -130,6 +130,9 @@ pub(super) fn way_out(me: &Peer, obstacle: &Obstacle) -> String {
         Obstacle::HttpPort(_) => {
             "Correct the address in this server's settings, then restart this server.".to_owned()
         }
+        Obstacle::OtherName(..) => {
+            "Correct `cluster` or `join`, and restart this server. For another `cluster`, empty its data directory first.".to_owned()
+        }
         Obstacle::Distrusted(..) => format!("To fix it: {SAME_KEY}."),
         Obstacle::NotAdded => join("a server of the cluster"),
         Obstacle::Listening => "Wait a few seconds.".to_owned(),
@@ -153,7 +156,8 @@ pub(super) fn way_out(me: &Peer, obstacle: &Obstacle) -> String {
                 .to_owned()
         }
         Obstacle::AutoJoin(JoinStatus::Refused(_)) => {
-            format!("It keeps trying. `queue status` on another server shows the cluster's problems. To do it by hand: {}", join("that server"))
+            format!("It keeps trying. Each server needs its own name and address. `queue status` on a voter prints the commands that \
+                 replace a lost server. To add this one as a new voter, run {add} there.")
         }
         Obstacle::ClusterGone => {
             "Start a server of that cluster. If its data is lost for good, stop all servers, empty their data \

@@ -18,7 +18,7 @@ fn a_wiped_server_replaces_its_voter() {
     closed.boot(2);
     closed.remedy::<0>(2, "no_cluster", "Wait.");
     closed.await_cleared("voter_lagging");
-    let joins = r#"queue audit -o jsonl | jq -r 'select(.call == "auto_join") | .details.node_id'"#;
+    let joins = r#"queue audit -o jsonl | jq -r 'select(.path == "/cluster/auto_join") | .details.node_id'"#;
     closed.cluster.eventually("it is audited", || (closed.run(0, joins) == "n3").then_some(()));
     closed.cluster.kill(0);
     assert_eq!(closed.run(2, "queue get kept -o json | jq -r .state"), "pending");
@@ -32,8 +32,20 @@ fn wiped_servers_without_a_leader_name_the_recovery() {
     (1..3).for_each(|server| closed.wipe(server));
     (1..3).for_each(|server| closed.boot(server));
     let [_, backup] = closed.remedy(1, "no_cluster", "restore");
+    let empty = closed.shell(1, &format!("QUEUE_TIMEOUT=1s {backup}")).output().unwrap();
+    assert!(!empty.status.success() && !closed.cluster.directory.path().join("FILE").exists());
     closed.run(0, &backup);
     assert_eq!(closed.run(0, "queue backup --verify FILE -o json | jq .jobs"), "1");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_server_with_another_cluster_name_says_so() {
+    let mut closed = start();
+    closed.wipe(2);
+    closed.cluster.environment.push(("QUEUE_CLUSTER".into(), "prod".into()));
+    closed.boot(2);
+    closed.remedy::<0>(2, "no_cluster", "Correct `cluster`");
 }
 
 #[test]

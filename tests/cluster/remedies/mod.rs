@@ -73,7 +73,7 @@ remedies!(LagReason {
 remedies!(Obstacle {
     Obstacle::NotAdded | Obstacle::ClusterExists(_) => voters::a_fresh_server_prints_how_to_add_it_or_to_replace_a_voter;
 } others {
-    Obstacle::HttpPort(_) | Obstacle::Disagrees(_) => "the settings must be edited";
+    Obstacle::HttpPort(_) | Obstacle::OtherName(..) | Obstacle::Disagrees(_) => "the settings must be edited";
     Obstacle::Distrusted(..) => "the key file must be copied";
     Obstacle::TooFew { .. } | Obstacle::Unconfirmed(_) | Obstacle::ClusterGone => "other servers must be started";
     Obstacle::Listening => "it ends by itself";

@@ -74,7 +74,7 @@ codes! {
     Stalled "stalled" "Work waits on a server, and nothing has progressed for ten seconds.";
     NoCluster "no_cluster" "This server isn't in a cluster.";
     AloneByMistake "alone_by_mistake" "This server is a cluster of its own, but its settings name others.";
-    NoVote "no_vote" "This server isn't a voter and hears no leader.";
+    NoVote "no_vote" "This server isn't a voter.";
     NoLeader "no_leader" "There is no leader.";
     DiskShort "disk_short" "A voter's disk is nearly full.";
     MemoryShort "memory_short" "A voter is short of memory, so new jobs are refused.";

@@ -119,7 +119,8 @@ fn no_leader(seen: &Observations) -> Option<Problem> {
     } else if seen.to_spare.is_some() {
         let text = "There is no leader, so all requests wait. A majority of the voters answers and should elect a \
                     leader within seconds.";
-        let mend = "If this lasts, check the voters' logs, the network between them, and their disks: an election needs a quick fsync.";
+        let mend = "If this lasts, check the voters' logs, the network between them, and their disks: an election needs a quick fsync. \
+                    If the others have a leader, this server was removed or replaced while it was down: start it with an empty data directory.";
         (text.to_owned(), mend.to_owned())
     } else if seen.lagging.iter().any(|voter| voter.has_other_key) {
         let running = seen.lagging.iter().filter(|voter| voter.has_other_key);
