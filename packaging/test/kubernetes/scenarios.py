@@ -214,7 +214,7 @@ def scaling() -> None:
     it.run("kubectl delete service jobs-quorate-peers")
     it.fails("helm rollback jobs")
     assert "no server names the voters" in it.pods("jobs-quorate-scale-down")[-1].log.read_text()
-    it.run("kubectl delete job jobs-quorate-scale-down; helm uninstall jobs --wait")
+    it.run("kubectl delete job jobs-quorate-scale-down; helm uninstall jobs")
     it.run(f"""helm template jobs {CHART} --show-only templates/scale-down.yaml | kubectl create --filename -
         kubectl wait --for=condition=complete job/jobs-quorate-scale-down --timeout=1m""")
     say("the hook fails if it can't find the servers, and passes if nothing is installed")
@@ -251,7 +251,7 @@ def integrations() -> None:
     it.run("kubectl scale deployment/mail-worker --replicas 2")
     wait_for("two workers", lambda: sh(it.queue("workers --output json")).count('"waiting":true') == 2)
     frozen, healthy = it.pods("mail-worker")[-2:]
-    it.run("helm uninstall quorate --wait --cascade foreground")
+    it.run("helm uninstall quorate")
     wait_for("the outage", lambda: all(pod.process.poll() is not None for pod in it.pods("quorate-")))
     sandbox.signal_container(frozen.process, signal.SIGSTOP)
     started = time.monotonic()

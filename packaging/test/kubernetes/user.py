@@ -139,26 +139,24 @@ class Load:
         self.producer = namespace.start_pod("producer", "quorate", PRODUCER, "app")
         self.step("started the load")
 
-    def acknowledged(self) -> list[str]:
-        """Return the ids of the added jobs. Fails if a call has failed."""
-        lines = self.producer.log.read_text().splitlines()
-        others = [it for it in lines if not it.startswith("acknowledged ")]
-        assert not any(it.startswith("failed ") for it in others), "\n".join(others)
-        return [it.split()[1] for it in lines if it not in others]
+    def calls(self, outcome: str) -> list[str]:
+        """Return the ids of the adds that were `acknowledged`, or that have `failed`."""
+        return re.findall(rf"^{outcome} (\S+)\n", self.producer.log.read_text(), re.MULTILINE)
 
     def step(self, text: str) -> None:
         """Check that the producer still adds jobs after a step."""
-        before = len(self.acknowledged())
-        wait_for("more jobs", lambda: len(self.acknowledged()) >= before + 5)
-        say(f"{text} ({before} adds so far)")
+        before = len(self.calls("acknowledged"))
+        wait_for("more jobs", lambda: len(self.calls("acknowledged")) >= before + 5)
+        say(f"{text} ({before} adds so far, {len(self.calls('failed'))} failed)")
 
     def finish(self) -> None:
         """Check that no call has failed, that each job has been completed in one attempt, and that no container has crashed."""
         self.namespace.run("kubectl delete pod producer")
-        added = self.acknowledged()
+        added = self.calls("acknowledged")
         wait_for("the last job", lambda: all(it["state"] == "completed" for it in self.namespace.jobs().values()))
         jobs = self.namespace.jobs()
         assert not (lost := [it for it in added if f"job-{jobs.get(it, {}).get('result')}" != it]), f"lost: {lost[:20]}"
         assert not (again := [it for it in added if jobs[it]["attempt"] != 1]), f"several attempts: {again[:20]}"
         assert not (crashed := [it.name for it in self.namespace.pods("") if it.restarts]), f"restarted: {crashed}"
-        say(f"{len(added)} adds: none failed, and each job was completed in one attempt")
+        say(f"{len(added)} acknowledged jobs were completed, each in one attempt; {len(self.calls('failed'))} adds failed")
+        assert not self.calls("failed"), re.sub(r"acknowledged .*\n", "", self.producer.log.read_text())
