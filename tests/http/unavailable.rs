@@ -6,6 +6,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use hyper::client::conn::http2;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use quorate::node;
 use raft::{BootstrapMode, Role, disk::HangingDisk};
 use serde_json::{Value, json};
@@ -47,6 +49,27 @@ async fn a_node_in_no_cluster_is_not_ready() {
 }
 
 /// A long poll that is still waiting.
+// A client behind a load balancer would otherwise send every retry to the same server.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_cannot_serve_closes_the_connection() {
+    let bootstrap = BootstrapMode::Join { seeds: vec![] };
+    let site = Setup { bootstrap, ..Setup::default() }.start().await;
+    let mut kept = site.connect().await;
+    let request = "GET /work/get/j HTTP/1.1\r\nHost: localhost\r\nX-Queue-Hold-Ms: 0\r\n\r\n";
+    kept.write_all(request.as_bytes()).await.unwrap();
+    assert_eq!(read_reply(&mut kept).await.unwrap().headers["connection"], "close");
+
+    let stream = TokioIo::new(site.connect().await);
+    let (mut sender, connection) = http2::handshake(TokioExecutor::new(), stream).await.unwrap();
+    let connection = tokio::spawn(connection);
+    let request = hyper::Request::get("http://localhost/work/get/j").header("X-Queue-Hold-Ms", 0);
+    let response = sender.send_request(request.body(String::new()).unwrap()).await.unwrap();
+    assert_eq!(response.status(), 503);
+    drop(response);
+    // Sooner than an idle connection is closed.
+    _ = timeout(TIMEOUT, connection).await.expect("the server closes it");
+}
+
 async fn poll(site: &TestNode) -> TcpStream {
     let body = r#"{"node_id":"w","wait_ms":60000}"#;
     let bytes = body.len();

@@ -86,7 +86,7 @@ pub(crate) struct Failure {
     pub(crate) error: Box<ApiError>,
     /// The revision at which a replica rejected the request; `None` if no replica decided on it.
     pub(crate) rev: Option<Rev>,
-    /// Whether to close the connection, because the request was not read to its end.
+    /// Whether to close the connection, because the request was not read to its end, or so that a load balancer picks another server.
     pub(crate) closes_connection: bool,
     /// The HTTP status, if it isn't that of the error's code.
     pub(crate) status: Option<StatusCode>,
@@ -109,7 +109,8 @@ impl Failure {
 
 impl From<ApiError> for Failure {
     fn from(error: ApiError) -> Self {
-        Self { error: Box::new(error), rev: None, closes_connection: false, status: None }
+        let closes_connection = matches!(error.code, Code::NoLeader | Code::NotReady);
+        Self { error: Box::new(error), rev: None, closes_connection, status: None }
     }
 }
 

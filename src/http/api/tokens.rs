@@ -22,7 +22,9 @@ pub(super) async fn list(OperatorCall(call): OperatorCall) -> Result<Reply, Fail
     let valid = view.value.tokens().filter(|token| !call.server.has_expired(token));
     let (mut tokens, rev) = (valid.map(shown).collect::<Vec<_>>(), view.rev);
     if call.predates_backup_scope {
-        tokens.iter_mut().for_each(|token| token.scopes.retain(|scope| *scope != Scope::Backup));
+        for token in &mut tokens {
+            token.scopes.retain(|scope| *scope != Scope::Backup);
+        }
     }
     Ok(Reply::ok(&TokensResponse { count: tokens.len(), tokens, rev }).at(rev).seen(freshness))
 }

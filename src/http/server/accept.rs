@@ -9,14 +9,14 @@ use std::{
     time::Duration,
 };
 
-use hyper::{body::Incoming, service::service_fn};
+use hyper::{StatusCode, body::Incoming, header::CONNECTION, service::service_fn};
 use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
     server::conn::auto::Builder,
 };
 use tokio::{
     net::{TcpListener, TcpStream},
-    sync::watch,
+    sync::{Notify, watch},
     task::{JoinHandle, JoinSet},
     time::{sleep, timeout},
 };
@@ -263,16 +263,24 @@ impl ConnectionContext {
         let stream = TokioIo::new(Stream::new(socket, Arc::clone(&activity)));
         let (context, own_activity) = (Arc::clone(&self), Arc::clone(&activity));
         let own_slot = Arc::clone(slot);
+        // HTTP/2 has no header that closes a connection.
+        let unavailable = Arc::new(Notify::new());
+        let own_unavailable = Arc::clone(&unavailable);
         let service = service_fn(move |request: hyper::Request<Incoming>| {
             if let Some(reserved) = own_slot.reserved() {
                 reserved.on_request(&request);
             }
             let (context, activity) = (Arc::clone(&context), Arc::clone(&own_activity));
-            let slot = Arc::clone(&own_slot);
+            let (slot, unavailable) = (Arc::clone(&own_slot), Arc::clone(&own_unavailable));
             // Not in the future, because hyper looks for the end before it polls that.
             activity.withhold_end(request.version());
             async move {
                 let response = context.dispatcher.respond(activity, peer, &slot, request).await;
+                if response.status() == StatusCode::SERVICE_UNAVAILABLE
+                    && response.headers().contains_key(CONNECTION)
+                {
+                    unavailable.notify_one();
+                }
                 Ok::<_, Infallible>(response)
             }
         });
@@ -295,6 +303,7 @@ impl ConnectionContext {
                 ended = connection.as_mut() => return ended,
                 () = may_close => {}
                 () = is_used_up => {}
+                () = unavailable.notified() => {}
             }
             connection.as_mut().graceful_shutdown();
             connection.await
