@@ -232,7 +232,7 @@ impl ReplicaParts {
             net: dialer.net.clone(),
             raft: raft.clone(),
             bootstrapper: bootstrapper.clone(),
-            calls,
+            calls: calls.clone(),
             log: log_store.clone(),
             fence: dialer.fence.clone(),
             snapshots: SnapshotServer::new(
@@ -260,7 +260,8 @@ impl ReplicaParts {
         ];
         if self.is_joining {
             let (raft, rpc_client) = (raft.clone(), rpc_client.clone());
-            let joiner = Joiner::new(options, me.clone(), raft, rpc_client, bootstrapper.clone());
+            let joiner =
+                Joiner::new(options, me.clone(), raft, rpc_client, bootstrapper.clone(), calls);
             tasks.push(spawn(joiner.run(blocking, machine.clone())));
         }
         let finisher = ChangeRunner {

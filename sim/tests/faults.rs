@@ -26,6 +26,11 @@ macro_rules! scenarios {
     };
 }
 
+#[test]
+fn a_new_voter_that_leads_at_once_removes_the_voter_that_it_replaced() {
+    sim(&["--fault", "auto-join", "--seed", "46"]);
+}
+
 scenarios! {
     a_voter_that_lost_its_log_tail_refuses_to_start: "lose-tail",
     a_single_server_that_lost_its_log_tail_refuses_to_start: "lose-tail-alone",

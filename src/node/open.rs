@@ -57,10 +57,7 @@ impl Node {
     ) -> Result<Handle, OpenError> {
         let Environment { raft: mut stands_on, datagrams, clock, space, memory, archive } =
             environment;
-        let founders = match &options.raft.bootstrap {
-            BootstrapMode::Expect { voters, .. } => *voters,
-            BootstrapMode::Alone | BootstrapMode::Join { .. } => 1,
-        };
+        let founders = founders(&options.raft.bootstrap);
         if options.raft.bootstrap != BootstrapMode::Alone
             && leave_unused_cluster(&options.raft, &stands_on.disk)?
         {
@@ -155,6 +152,14 @@ impl Node {
         inbox.open(Arc::downgrade(&responses));
         start(&node, folder);
         Ok(Handle::new(node))
+    }
+}
+
+/// The number of servers that the settings name for a new cluster.
+const fn founders(bootstrap: &BootstrapMode) -> usize {
+    match bootstrap {
+        BootstrapMode::Expect { voters, .. } => *voters,
+        BootstrapMode::Alone | BootstrapMode::Join { .. } => 1,
     }
 }
 

@@ -77,7 +77,7 @@ fn interrupt(cluster: &mut Cluster, victim: usize) -> Result<bool, RunError> {
     partitions::isolate(cluster, leader)?;
     let is_learner = role(cluster).as_deref() == Some("learner");
     std::thread::sleep(PARTITION);
-    cluster.network.heal().map(|_| is_learner)
+    cluster.network.heal().map(|()| is_learner)
 }
 
 fn require_vote(cluster: &Cluster, victim: usize) -> Result<(), RunError> {

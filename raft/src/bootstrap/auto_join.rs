@@ -25,7 +25,7 @@ use super::{
     message::{Message, Reply},
 };
 use crate::{
-    OpenError, Options, Peer,
+    CallHandler, OpenError, Options, Peer,
     consensus::{Raft, blocking::BlockingExecutor, machine_store::MachineStore},
     directory::DataDirectory,
     transport::rpc_client::RpcClient,
@@ -113,6 +113,7 @@ pub(crate) struct Joiner {
     raft: Raft,
     rpc_client: Arc<RpcClient>,
     bootstrapper: Arc<Bootstrapper>,
+    owner: Arc<dyn CallHandler>,
     has_asked: AtomicBool,
 }
 
@@ -123,9 +124,10 @@ impl Joiner {
         raft: Raft,
         rpc_client: Arc<RpcClient>,
         bootstrapper: Arc<Bootstrapper>,
+        owner: Arc<dyn CallHandler>,
     ) -> Self {
         let (seeds, wait) = (options.bootstrap.seeds().to_vec(), options.auto_join);
-        Self { me, seeds, wait, raft, rpc_client, bootstrapper, has_asked: false.into() }
+        Self { me, seeds, wait, raft, rpc_client, bootstrapper, owner, has_asked: false.into() }
     }
 
     /// Asks for a vote until this node has one, and then deletes the mark. It does the latter even if `auto_join` is off by now.
@@ -256,6 +258,11 @@ impl Joiner {
 
     /// Returns the cluster id and the response of the node at `address`.
     async fn ask(&self, address: &str, request: JoinRequest) -> Option<(u64, JoinResponse)> {
+        // This node may lead as soon as it has its vote, and it can't dial itself.
+        if address.eq_ignore_ascii_case(&self.me.address) {
+            let cluster_id = self.bootstrapper.cluster_id();
+            return Some((cluster_id, self.owner.on_join(&self.me, request)));
+        }
         let to = Peer { address: address.to_owned(), ..Peer::default() };
         match ask(&self.rpc_client, &to, &Message::Join(request)).await? {
             Reply::Join { cluster_id, response } => Some((cluster_id, response)),

@@ -232,6 +232,11 @@ impl Bootstrapper {
         *self.join_status.lock().expect("no holder of this lock panics") = status.into();
     }
 
+    /// The id of this node's cluster; 0 if it isn't in one.
+    pub(super) fn cluster_id(&self) -> u64 {
+        self.identity.cluster_id()
+    }
+
     /// See [`crate::Replica::join_status`].
     pub(crate) fn join_status(&self) -> Option<JoinStatus> {
         self.join_status.lock().expect("no holder of this lock panics").clone()

@@ -134,7 +134,7 @@ pub(super) fn way_out(me: &Peer, obstacle: &Obstacle) -> String {
             "Correct `cluster` or `join`, and restart this server. For another `cluster`, empty its data directory first.".to_owned()
         }
         Obstacle::Distrusted(..) => format!("To fix it: {SAME_KEY}."),
-        Obstacle::NotAdded => join("a server of the cluster"),
+        Obstacle::NotAdded | Obstacle::AutoJoin(JoinStatus::NotListed) => join("a server of the cluster"),
         Obstacle::Listening => "Wait a few seconds.".to_owned(),
         Obstacle::TooFew { .. } => {
             format!("Start the others, and check that they can reach {address} over TCP and UDP. If they have a cluster key, this server \
@@ -148,7 +148,6 @@ pub(super) fn way_out(me: &Peer, obstacle: &Obstacle) -> String {
         }
         Obstacle::Unconfirmed(peer) => format!("Start {} again.", peer.label),
         Obstacle::ClusterExists(peer) => join(&peer.label),
-        Obstacle::AutoJoin(JoinStatus::NotListed) => join("a server of the cluster"),
         Obstacle::AutoJoin(JoinStatus::Underway) => "Wait. It takes about 15 seconds, and the time to copy the jobs.".to_owned(),
         Obstacle::AutoJoin(JoinStatus::NoLeader) => {
             "Check `join`, and run `queue status` on a server that still has its data. If most voters have lost theirs, save the \

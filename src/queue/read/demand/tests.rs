@@ -35,9 +35,7 @@ fn demand(bench: &Fixture) -> u64 {
     bench.state.queue(&"q".parse().unwrap()).unwrap().totals.demand
 }
 
-fn one_share(_: usize) -> Option<String> {
-    Some("a".to_owned())
-}
+const ONE_SHARE: fn(usize) -> Option<String> = |_| Some("a".to_owned());
 
 fn pause_share(bench: &mut Fixture, ms: u64) {
     let (queue, share) = ("q".parse().unwrap(), "a".parse().unwrap());
@@ -56,7 +54,7 @@ fn a_paused_queue_demands_workers_only_for_its_running_jobs() {
 #[test]
 fn a_paused_share_has_no_demand() {
     for rate in [Patch::Keep, Patch::Set(1_000)] {
-        let mut bench = filled(|_, shares| shares.rate = rate, one_share, |job| job);
+        let mut bench = filled(|_, shares| shares.rate = rate, ONE_SHARE, |job| job);
         pause_share(&mut bench, 1_000);
         assert_eq!(demand(&bench), 0);
         bench.pass(1_000);
@@ -77,7 +75,7 @@ fn demand_stays_within_the_limits_of_the_queue_and_its_shares() {
     let two = Patch::Set(2);
     for mut bench in [
         filled(|queue, _| queue.max_leased = two, |_| None, |job| job),
-        filled(|_, shares| shares.max_leased = two, one_share, |job| job),
+        filled(|_, shares| shares.max_leased = two, ONE_SHARE, |job| job),
     ] {
         for _ in 0..2 {
             assert_eq!(demand(&bench), 2);
@@ -93,7 +91,7 @@ fn a_spent_rate_keeps_one_worker() {
         (shares.rate, shares.period_ms) = (Patch::Set(1), Patch::Set(3_600_000));
     };
     for mut bench in [
-        filled(hourly, one_share, |job| job),
+        filled(hourly, ONE_SHARE, |job| job),
         filled(|queue, _| queue.rate_per_second = Patch::Set(1), |_| None, |job| job),
     ] {
         assert_eq!(demand(&bench), 1);
