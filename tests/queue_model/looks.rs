@@ -280,6 +280,10 @@ pub(crate) fn count_the_views(state: &State) -> Result<(), String> {
             *held.entry(lease.holder.clone()).or_default() += 1;
         }
     }
+    // The views don't show which jobs could start. The model knows that, and its queues are compared too.
+    for (name, queue) in &mut counted.queues {
+        queue.demand = kept.queues.get(name).map_or(0, |kept| kept.demand);
+    }
     same("the totals, and what the views add up to", &kept, &counted)?;
     for queue in state.queues() {
         let counted = bytes.get(&queue.name).copied().unwrap_or(0);

@@ -13,7 +13,7 @@ use std::{
 use test_support::free_port;
 
 use super::operator::start;
-use crate::closed::ClosedCluster;
+use crate::closed::{ClosedCluster, call, in_clear};
 
 const LAGGING: &str = "voter_lagging";
 
@@ -120,8 +120,12 @@ pub(super) fn an_interrupted_addition_is_undone_or_finished() {
         closed.run(0, "queue add");
         closed.cluster.kill_all();
         allowed.store(usize::MAX, Ordering::Relaxed);
-        closed.cluster.start_all();
+        (0..3).for_each(|server| closed.boot(server));
         let [add, remove] = closed.remedy(0, LAGGING, "add-voter");
+        closed.cluster.eventually("the learner hears the leader, and isn't ready", || {
+            let (status, body) = call(in_clear(&closed.cluster.voters[2].http), "GET /ready", "");
+            (status == 503 && body.contains("but this node isn't a voter")).then_some(())
+        });
         if is_finished {
             apply(&closed, &[add]);
         } else {

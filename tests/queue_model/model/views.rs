@@ -197,12 +197,20 @@ impl Model {
         for at in of_queue().filter(|at| !settings.is_paused && self.is_ready(*at)) {
             let share = self.jobs[at].share();
             let mut fits = settings.rate_per_second.is_none_or(|it| started.len() < it as usize);
-            if let Some(key) = &share {
-                if self.pauses.contains_key(key) && self.follows(Rule::DemandOmitsPausedShares) {
+            if limits.max_leased.is_none() && limits.rate.is_none() {
+                // What is left of a period doesn't count once its rate was removed.
+                if !self.has_open_share(at) && !self.ignores(Rule::DemandOmitsPausedShares) {
+                    continue;
+                }
+            } else if let Some(key) = &share {
+                if self.pauses.contains_key(key) && !self.ignores(Rule::DemandOmitsPausedShares) {
                     continue;
                 }
                 let before = started.iter().filter(|other| **other == share).count() as u64;
-                let left = self.current_period(key).map(|it| it.starts_left()).or(limits.rate);
+                // In version 6, a period lasts until an entry applies its end.
+                let stored = self.periods.get(key).copied();
+                let period = if self.version < 7 { stored } else { self.current_period(key) };
+                let left = period.map(|it| it.starts_left()).or(limits.rate);
                 fits &= limits.max_leased.is_none_or(|most| self.leases_of(key) + before < most)
                     && left.is_none_or(|left| before < u64::from(left));
             }
