@@ -59,7 +59,7 @@ pub fn while_replicas_differ(script: &mut Script) -> Step {
     script.wait_for_alarm(ProblemCode::ReplicasDiffer, fenced, STEP_TIMEOUT)?;
     wipe(script, wiped)?;
     require_no_change(script)?;
-    order(script, VoterChange::Replace { label: HOSTS[wiped].to_owned(), address: None })?;
+    order(script, &VoterChange::Replace { label: HOSTS[wiped].to_owned(), address: None })?;
     script.settle()?;
     require(audited_joins(script, wiped)? == 0, "an operator's change is audited as a join")
 }
@@ -117,7 +117,7 @@ fn old_volume_returns(script: &mut Script) -> Step {
 
 fn removed_voter_stays_out(script: &mut Script) -> Step {
     let victim = any_host(script);
-    order(script, VoterChange::Remove { label: HOSTS[victim].to_owned() })?;
+    order(script, &VoterChange::Remove { label: HOSTS[victim].to_owned() })?;
     // No server remembers the removal then.
     inject(script, Fault::CrashAll)?;
     require_no_change(script)?;
@@ -129,7 +129,7 @@ fn removed_voter_stays_out(script: &mut Script) -> Step {
 fn two_servers_have_one_name(script: &mut Script) -> Step {
     let impostor = any_host(script);
     let owner = (impostor + 1) % script.cluster.size();
-    order(script, VoterChange::Remove { label: HOSTS[impostor].to_owned() })?;
+    order(script, &VoterChange::Remove { label: HOSTS[impostor].to_owned() })?;
     script.cluster.rename(impostor, HOSTS[owner]);
     wipe(script, impostor)?;
     if script.cluster.size() > 3 {
@@ -200,7 +200,7 @@ fn inject(script: &mut Script, fault: Fault) -> Step {
 }
 
 /// Makes a change as an operator.
-fn order(script: &mut Script, change: VoterChange) -> Step {
+fn order(script: &mut Script, change: &VoterChange) -> Step {
     script.wait_for(&change.to_string(), STEP_TIMEOUT, |script| {
         let (leader, change, wait) = (script.leader()?, change.clone(), STEP_TIMEOUT / 2);
         let made = script.call(leader, async move |it| it.change_voters(change, wait, wait).await);
