@@ -15,7 +15,7 @@ impl JsonSchema for DurationMs {
 
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
         json_schema!({
-            "type": ["integer", "string"],
+            "anyOf": [{ "type": "integer" }, { "type": "string" }],
             "minimum": 0,
             "description": "Milliseconds, or a text with units: `\"30s\"`, `\"1h 5m\"`, `\"PT30S\"`.",
         })

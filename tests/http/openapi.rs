@@ -107,7 +107,7 @@ const ROUTES: &[&str] = &[
 ];
 
 async fn document(site: &TestNode) -> Value {
-    site.get("/openapi.json").await.json()
+    test_support::as_derived(site.get("/openapi.json").await.json())
 }
 
 /// The operations by call, such as `POST /work/add`.
@@ -126,7 +126,8 @@ fn operations(document: &Value) -> Vec<(String, &Value)> {
 async fn the_committed_document_is_what_the_server_returns() {
     let site = TestNode::start().await;
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/openapi.json");
-    let served = serde_json::to_string_pretty(&document(&site).await).unwrap() + "\n";
+    let served = site.get("/openapi.json").await.json();
+    let served = serde_json::to_string_pretty(&served).unwrap() + "\n";
     if std::env::var_os("UPDATE").is_some() {
         fs::write(&path, &served).unwrap();
     }

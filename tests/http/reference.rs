@@ -18,6 +18,7 @@ const LONG_LISTS: [&str; 2] = ["EventType", "WhyCode"];
 #[tokio::test(flavor = "multi_thread")]
 async fn the_reference_is_made_from_the_document() {
     let document = TestNode::start().await.get("/openapi.json").await.json();
+    let document = test_support::as_derived(document);
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference.md");
     let committed = fs::read_to_string(&path).unwrap();
     // A new field can change the order of the fields after it, so the second pass settles it.
@@ -322,9 +323,9 @@ fn kind_and_range(schema: &Value, document: &Value) -> (String, String) {
     let types = merged["type"].as_array().cloned().unwrap_or_else(|| vec![merged["type"].clone()]);
     let or_null = if types.contains(&json!("null")) { " or `null`" } else { "" };
     let (kind, range) = match types[0].as_str() {
+        _ if name == "DurationMs" => ("duration".to_owned(), range(bounds, duration)),
         None if merged["anyOf"].is_array() => ("object".to_owned(), String::new()),
         None => ("any JSON".to_owned(), String::new()),
-        _ if name == "DurationMs" => ("duration".to_owned(), range(bounds, duration)),
         Some("integer" | "number") => ("number".to_owned(), range(bounds, number)),
         Some("boolean") => ("boolean".to_owned(), String::new()),
         Some("string") => match merged["pattern"].as_str() {

@@ -132,6 +132,8 @@ fn compare(place: &str, was: &Value, is: &Value, varying: &Varying, found: &mut 
             found.push(format!("`{place}` had {} items and has {}", items.len(), now.len()));
         }
         (Value::String(was), Value::String(is)) if is_same_text(was, is) => {}
+        // Generators of clients read the unsigned formats as 32 bits.
+        (Value::String(was), Value::String(is)) if was.starts_with("uint") && is == "int64" => {}
         (Value::String(was), Value::String(is)) if may_be_left_out(was, is) => {}
         _ if was == is => {}
         _ => found.push(format!("`{place}` was {was} and is {is}")),

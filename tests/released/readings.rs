@@ -8,7 +8,8 @@ use serde_json::{Map, Value, json, value::RawValue};
 pub(crate) fn of_body(media: &str, body: &str) -> Value {
     match media.split(';').next() {
         Some("application/json" | "application/x-amz-json-1.0") => {
-            let mut response = without_texts(serde_json::from_str(body).unwrap_or_default());
+            let response = test_support::as_derived(serde_json::from_str(body).unwrap_or_default());
+            let mut response = without_texts(response);
             // A payload is kept as the bytes that came.
             let fields: Option<BTreeMap<&str, &RawValue>> = serde_json::from_str(body).ok();
             if let Some(payload) = fields.and_then(|fields| fields.get("payload").copied()) {

@@ -51,7 +51,7 @@ export type ApiError = {
   retryable: boolean;
 };
 
-export type Applied = ("no" | "unknown");
+export type Applied = "no" | "unknown";
 
 export type ArchiveStatus = {
   available: boolean;
@@ -108,9 +108,9 @@ export type Backoff = {
   max_ms?: DurationMs;
 };
 
-export type BulkDeed = ("retry" | "cancel" | "discard" | "change");
+export type BulkDeed = "retry" | "cancel" | "discard" | "change";
 
-export type BulkDone = ("retried" | "cancelled" | "discarded" | "changed");
+export type BulkDone = "retried" | "cancelled" | "discarded" | "changed";
 
 export type BulkRequest = {
   after?: string;
@@ -151,7 +151,7 @@ export type ChangeRequest = {
   run_at_ms?: number;
   tags?: Record<string, string | null>;
   work_id: JobId;
-} & (unknown | unknown | unknown | unknown | unknown | unknown | unknown);
+};
 
 export type ChangeResponse = {
   duplicate?: boolean;
@@ -180,7 +180,7 @@ export type ChildRow = {
   work_id: (JobId | null);
 };
 
-export type ChildState = ("unfinished" | "completed" | "failed" | "cancelled" | "expired");
+export type ChildState = "unfinished" | "completed" | "failed" | "cancelled" | "expired";
 
 export type ChildrenResponse = {
   counts: ChildCounts;
@@ -203,9 +203,9 @@ export type ChildrenSummary = {
   unfinished: number;
 };
 
-export type Code = ("invalid_json" | "invalid_argument" | "unauthorized" | "forbidden" | "not_found" | "method_not_allowed" | "stale_token" | "stale_session" | "wrong_state" | "id_conflict" | "dependency_cycle" | "payload_too_large" | "queue_full" | "rate_limited" | "too_many_waiters" | "no_leader" | "not_ready" | "shutting_down" | "disk_full" | "memory_full" | "outcome_unknown");
+export type Code = "invalid_json" | "invalid_argument" | "unauthorized" | "forbidden" | "not_found" | "method_not_allowed" | "stale_token" | "stale_session" | "wrong_state" | "id_conflict" | "dependency_cycle" | "payload_too_large" | "queue_full" | "rate_limited" | "too_many_waiters" | "no_leader" | "not_ready" | "shutting_down" | "disk_full" | "memory_full" | "outcome_unknown";
 
-export type CountBy = ("state");
+export type CountBy = "state";
 
 export type CountResponse = {
   count: number;
@@ -229,10 +229,11 @@ export type CountingGap = {
 };
 
 export type DiscardRequest = {
+  limit?: number;
+  queue?: QueueName;
   request_id?: RequestId;
-} & ({
-  work_id: JobId;
-} | DiscardedJobs);
+  work_id?: JobId;
+};
 
 export type DiscardResponse = {
   count: number;
@@ -242,14 +243,9 @@ export type DiscardResponse = {
   status: string;
 };
 
-export type DiscardedJobs = {
-  limit?: number;
-  queue: QueueName;
-};
+export type Done = "added" | "claimed" | "no_work_available" | "started" | "completed" | "retrying" | "failed" | "released" | "cancelled" | "retried" | "created" | "updated" | "paused" | "resumed" | "purged" | "deleted" | "draining";
 
-export type Done = ("added" | "claimed" | "no_work_available" | "started" | "completed" | "retrying" | "failed" | "released" | "cancelled" | "retried" | "created" | "updated" | "paused" | "resumed" | "purged" | "deleted" | "draining");
-
-export type DurationMs = number | string;
+export type DurationMs = (number | string);
 
 export type ElectionStatus = {
   changes: Array<LeaderChange>;
@@ -306,7 +302,7 @@ export type Event = {
   work_type?: WorkType;
 };
 
-export type EventType = ("leader_elected" | "host_online" | "host_suspect" | "host_offline" | "job_added" | "job_scheduled" | "job_pending" | "job_claimed" | "job_started" | "job_completed" | "job_retrying" | "job_released" | "job_lease_expired" | "job_worker_down" | "job_failed" | "job_cancelled" | "job_expired" | "job_retried" | "audit" | "gap");
+export type EventType = "leader_elected" | "host_online" | "host_suspect" | "host_offline" | "job_added" | "job_scheduled" | "job_pending" | "job_claimed" | "job_started" | "job_completed" | "job_retrying" | "job_released" | "job_lease_expired" | "job_worker_down" | "job_failed" | "job_cancelled" | "job_expired" | "job_retried" | "audit" | "gap";
 
 export type FailedStep = {
   attempt: number;
@@ -327,7 +323,7 @@ export type Follower = {
   node_id: string;
 };
 
-export type Freshness = ("linearizable" | "stale");
+export type Freshness = "linearizable" | "stale";
 
 export type GetResponse = {
   added_at_ms?: number;
@@ -463,7 +459,7 @@ export type LeaderChange = {
   term: number;
 };
 
-export type LeaseOf = ("leader");
+export type LeaseOf = "leader";
 
 export type LeaseStatus = {
   commit_index: number;
@@ -483,7 +479,7 @@ export type LimitedShare = {
   share: ShareName;
 };
 
-export type ListOrder = ("oldest" | "newest");
+export type ListOrder = "oldest" | "newest";
 
 export type ListResponse = {
   items: Array<Job>;
@@ -535,11 +531,11 @@ export type LogsResponse = {
   work_id: JobId;
 };
 
-export type MemberKind = ("voter" | "learner" | "worker" | "fresh");
+export type MemberKind = "voter" | "learner" | "worker" | "fresh";
 
-export type MemberState = ("alive" | "suspect" | "down");
+export type MemberState = "alive" | "suspect" | "down";
 
-export type MissedTimes = ("none" | "last" | "all");
+export type MissedTimes = "none" | "last" | "all";
 
 export type Need = (number | string);
 
@@ -576,7 +572,7 @@ export type OperationRequest = {
   request_id?: RequestId;
 };
 
-export type Overlapping = ("add" | "skip");
+export type Overlapping = "add" | "skip";
 
 export type PeerMember = {
   free_bytes?: number;
@@ -732,7 +728,7 @@ export type RatesResponse = {
   total: Rates;
 };
 
-export type Reads = ("read_index");
+export type Reads = "read_index";
 
 export type Reason = {
   code: WhyCode;
@@ -748,21 +744,17 @@ export type RelatedJob = {
 
 export type RequestId = string;
 
-export type RetriedJobs = {
-  limit?: number;
-  queue: QueueName;
-  state?: JobState;
-};
-
 export type RetryRequest = {
   dry_run?: boolean;
   fresh?: boolean;
   from?: StepName;
   ignore_dependencies?: boolean;
+  limit?: number;
+  queue?: QueueName;
   request_id?: RequestId;
-} & ({
-  work_id: JobId;
-} | RetriedJobs);
+  state?: JobState;
+  work_id?: JobId;
+};
 
 export type RetryResponse = {
   count: number;
@@ -936,7 +928,7 @@ export type SetScheduleRequest = {
   paused?: boolean;
   request_id?: RequestId;
   time_zone?: string;
-} & (unknown | unknown);
+};
 
 export type SettleResponse = {
   duplicate?: boolean;
@@ -1020,9 +1012,9 @@ export type Usage = {
   run_ms: number;
 };
 
-export type UsageBy = ("queue" | "type" | "share");
+export type UsageBy = "queue" | "type" | "share";
 
-export type UsageFormat = ("json" | "csv");
+export type UsageFormat = "json" | "csv";
 
 export type UsageResponse = {
   by: UsageBy;
@@ -1044,7 +1036,7 @@ export type UsageRow = {
   run_ms: number;
 };
 
-export type UsageStep = ("hour" | "day");
+export type UsageStep = "hour" | "day";
 
 export type WaitStatus = "waiting" | "signalled" | "timed_out";
 
@@ -1058,7 +1050,7 @@ export type WaitSummary = {
   until_ms: number | null;
 };
 
-export type WhyCode = ("ended" | "leased" | "delayed" | "blocked" | "group" | "paused" | "max_leased" | "rate" | "turn" | "reserved" | "no_fit" | "nobody_asks" | "next" | "empty" | "other");
+export type WhyCode = "ended" | "leased" | "delayed" | "blocked" | "group" | "paused" | "max_leased" | "rate" | "turn" | "reserved" | "no_fit" | "nobody_asks" | "next" | "empty" | "other";
 
 export type WhyResponse = {
   queue: (QueueName | null);

@@ -15,6 +15,8 @@ use crate::{
     wire::{ApiError, Code},
 };
 
+mod for_generators;
+
 /// The name of the document's only security scheme.
 const ACCESS_TOKEN: &str = "AccessToken";
 /// The headers that every response has.
@@ -49,7 +51,7 @@ pub(super) fn document() -> Value {
         }
     }
     let failure = failure(&mut schemas);
-    json!({
+    let mut document = json!({
         "openapi": "3.1.0",
         "info": {
             "title": "Quorate",
@@ -74,7 +76,9 @@ pub(super) fn document() -> Value {
             "responses": { "Failure": failure },
             "schemas": schemas.take_definitions(true),
         },
-    })
+    });
+    for_generators::rewrite(&mut document);
+    document
 }
 
 fn operation(section: &str, route: &Route, schemas: &mut SchemaGenerator) -> Value {
