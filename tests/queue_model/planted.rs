@@ -213,6 +213,7 @@ pub(crate) enum Rule {
     WaitsAreProgress,
     WaitsWakeForSteps,
     SignalsIgnoreSpelling,
+    GrantsHaveTimeLimit,
     ReceivesRefuseSignals,
     StepAttemptsAreCapped,
     ValuesOutlastErrors,
@@ -453,7 +454,7 @@ const RULES_SINCE_8: [Rule; 17] = [
 ];
 
 /// The rules that runs with workflows notice. `large/workflows.rs` has the others.
-const RULES_OF_WORKFLOWS: [Rule; 58] = [
+const RULES_OF_WORKFLOWS: [Rule; 59] = [
     Rule::FilterByStepRetry,
     Rule::UnsavedJobsFailInPlace,
     Rule::InterruptionsAreFree,
@@ -489,6 +490,7 @@ const RULES_OF_WORKFLOWS: [Rule; 58] = [
     Rule::WaitsAreProgress,
     Rule::WaitsWakeForSteps,
     Rule::SignalsIgnoreSpelling,
+    Rule::GrantsHaveTimeLimit,
     Rule::ReceivesRefuseSignals,
     Rule::StepAttemptsAreCapped,
     Rule::ValuesOutlastErrors,

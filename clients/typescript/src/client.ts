@@ -703,7 +703,7 @@ function jobPath(call: "get" | "why" | "saved" | "logs", id: string): string {
 }
 
 function leaseOf({ id, token, job }: Claimed, index = 0): HeldLease {
-  return [id, token, Number(job.raw["lease_expires_in_ms"]), index];
+  return [id, token, Number(job.raw["lease_expires_in_ms"]), index, job.raw["run_max_ms"] as number | undefined];
 }
 
 async function completeOrLose(job: Claimed): Promise<void> {

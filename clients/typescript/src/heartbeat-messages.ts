@@ -48,8 +48,8 @@ export function runStateAt({ runStates, index }: RunStateSlot): number {
   return Atomics.load(runStates, index);
 }
 
-/** A lease to keep: a job, its token, how long the lease is, ms, and the index of the job's run state. */
-export type HeldLease = [id: string, token: number, leaseMs: number, index?: number];
+/** A lease to keep: a job, its token, how long the lease is, ms, the index of the job's run state, and its time limit. */
+export type HeldLease = [id: string, token: number, leaseMs: number, index?: number, runMaxMs?: number | undefined];
 
 /** A command for the heartbeater. */
 export interface HeartbeatCommand {

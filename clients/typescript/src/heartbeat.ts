@@ -52,7 +52,9 @@ export interface Lease {
   leaseMs: number;
   heldAt: number;
   endsAt: number;
-  /** When its time limit may end it. A claim doesn't name the limit, but a heartbeat extends a lease only up to it. */
+  /** Its time limit, if the claim has named one. Servers before 0.6 don't. */
+  runMaxMs: number | undefined;
+  /** When its time limit may end it: a heartbeat extends a lease only up to the limit. */
   limitAt: number;
   /** Its run state, if a worker has claimed it. */
   runState: RunStateSlot | undefined;
@@ -145,10 +147,10 @@ export class Heartbeater {
     const now = performance.now();
     if (expectJobs !== undefined) this.#expect(expectJobs);
     const mayBeLost = now - this.#watchedAt < RENEWAL_WINDOW;
-    for (const [id, token, leaseMs, index = 0] of command.hold ?? []) {
+    for (const [id, token, leaseMs, index = 0, runMaxMs] of command.hold ?? []) {
       const [runState, endsAt] = [runStates && { runStates, index }, now + leaseMs];
       const checkAt = Math.max(now + LONG_POLL_AFTER, mayBeLost ? 0 : this.#earlyBeatFrom(leaseMs));
-      this.#leases.set(token, { id, token, leaseMs, heldAt: now, endsAt, limitAt: endsAt, runState, notBefore: 0, checkAt });
+      this.#leases.set(token, { id, token, leaseMs, runMaxMs, heldAt: now, endsAt, limitAt: endsAt, runState, notBefore: 0, checkAt });
       if (runState !== undefined) this.#requeuer.add(id, token, runState);
     }
     for (const token of command.drop ?? []) {
@@ -306,7 +308,8 @@ export class Heartbeater {
   }
 
   /** When a job reaches its time limit: `forbidden` if this worker may not read jobs, and `undefined` when no server responds. */
-  async #limitOf({ id, heldAt }: Lease): Promise<number | "forbidden" | undefined> {
+  async #limitOf({ id, heldAt, runMaxMs }: Lease): Promise<number | "forbidden" | undefined> {
+    if (runMaxMs !== undefined) return heldAt + runMaxMs;
     const response = await this.#call("GET", `/work/get/${encodeURIComponent(id)}`, "", [200, 403, 404]);
     if (response === undefined) return undefined;
     return response.status === 403 ? "forbidden" : heldAt + ((JSON.parse(response.body) as { run_max_ms?: number }).run_max_ms ?? Infinity);

@@ -88,6 +88,7 @@ fn granted(grant: Grant) -> GrantedWork {
         added_at_ms: grant.added_at.0,
         tags: grant.tags.to_map(),
         share: grant.share.0,
+        run_max_ms: grant.run_max_ms.0,
         dependencies: None,
     }
 }

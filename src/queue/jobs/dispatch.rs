@@ -2,7 +2,8 @@
 
 use crate::{
     CLAIM_BYTES_MAX, CLAIM_MAX, Capacity, Change, Claim, ClaimedJob, ClockMs, CommandReply, Grant,
-    GrantShare, JobNumber, QueueName, QueueRecord, Rejection, State, Tags, Token, Version,
+    GrantShare, GrantTimeLimit, JobNumber, QueueName, QueueRecord, Rejection, State, Tags, Token,
+    Version,
     index::{indexes::Indexes, ready::ClaimSearch},
     model::{
         chain,
@@ -170,11 +171,15 @@ impl State {
         grant
     }
 
-    /// Since version 7, a worker learns the job's share, and the attempt limit that applies in the job's queue.
+    /// Since version 7, a worker learns the job's share, and the attempt limit that applies in the job's queue. Since
+    /// version 8, it also learns the time limit.
     pub(crate) fn complete_grant(&self, grant: &mut Grant, job: &Job) {
         if self.version >= Version::SEVENTH {
             grant.share = GrantShare(job.share().cloned());
             grant.max_attempts = self.attempt_limit(job).max(grant.attempt);
+        }
+        if self.version >= Version::EIGHTH {
+            grant.run_max_ms = GrantTimeLimit(job.conditional().and_then(|it| it.run_max_ms));
         }
     }
 
@@ -290,5 +295,6 @@ pub(crate) fn grant_of(job: &Job, lease: &Lease, clock: ClockMs) -> Grant {
         added_at: job.added_at,
         tags: job.tags().cloned().unwrap_or_default(),
         share: GrantShare::default(),
+        run_max_ms: GrantTimeLimit::default(),
     }
 }

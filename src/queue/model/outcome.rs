@@ -265,20 +265,22 @@ pub enum ClaimedJob {
     },
 }
 
-/// A [`ClaimedJob`] as servers send it to each other. Servers before log version 7 know only the first two variants.
+/// A [`ClaimedJob`] as servers send it to each other. Log version 7 added the third variant, and version 8 the fourth.
 #[derive(Serialize, Deserialize)]
 enum SentJob<G> {
     Granted(G),
     Lost { job: JobId, token: Token, state: JobState },
     GrantedWithShare(G, ShareName),
+    GrantedWithLimit(G, Option<ShareName>, u64),
 }
 
 impl Serialize for ClaimedJob {
     fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
         let sent = match self {
-            Self::Granted(grant) => match grant.share.0.clone() {
-                None => SentJob::Granted(grant),
-                Some(share) => SentJob::GrantedWithShare(grant, share),
+            Self::Granted(grant) => match (grant.share.0.clone(), grant.run_max_ms.0) {
+                (None, None) => SentJob::Granted(grant),
+                (Some(share), None) => SentJob::GrantedWithShare(grant, share),
+                (share, Some(ms)) => SentJob::GrantedWithLimit(grant, share, ms),
             },
             Self::Lost { job, token, state } => {
                 SentJob::Lost { job: job.clone(), token: *token, state: *state }
@@ -296,6 +298,10 @@ impl<'de> Deserialize<'de> for ClaimedJob {
             SentJob::GrantedWithShare(grant, share) => {
                 Self::Granted(Grant { share: GrantShare(Some(share)), ..grant })
             }
+            SentJob::GrantedWithLimit(grant, share, ms) => {
+                let (share, run_max_ms) = (GrantShare(share), GrantTimeLimit(Some(ms)));
+                Self::Granted(Grant { share, run_max_ms, ..grant })
+            }
         })
     }
 }
@@ -305,6 +311,14 @@ impl<'de> Deserialize<'de> for ClaimedJob {
 pub struct GrantShare(pub Option<ShareName>);
 
 impl Hash for GrantShare {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
+}
+
+/// The time limit of a granted job's attempt, ms. It hashes to nothing, like [`GrantShare`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct GrantTimeLimit(pub Option<u64>);
+
+impl Hash for GrantTimeLimit {
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
@@ -340,6 +354,9 @@ pub struct Grant {
     /// The job's share, since log version 7.
     #[serde(skip)]
     pub share: GrantShare,
+    /// The attempt's time limit, since log version 8.
+    #[serde(skip)]
+    pub run_max_ms: GrantTimeLimit,
 }
 
 /// The result of a heartbeat for one lease.

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use queue::{
-    Capacity, Claim, ClaimedJob, ClockMs, CommandReply, Grant, GrantShare, JobState, Need, Needs,
-    QueueName, Rejection, Token, WallMs,
+    Capacity, Claim, ClaimedJob, ClockMs, CommandReply, Grant, GrantShare, GrantTimeLimit,
+    JobState, Need, Needs, QueueName, Rejection, Token, WallMs,
 };
 
 use super::{Attempt, Job, Model, Rule, leased};
@@ -271,6 +271,9 @@ impl Model {
             },
             share: GrantShare(
                 job.held_to.share.clone().filter(|_| self.follows(Rule::GrantsHaveShare)),
+            ),
+            run_max_ms: GrantTimeLimit(
+                job.held_to.run_max_ms.filter(|_| self.follows_8(Rule::GrantsHaveTimeLimit)),
             ),
             token: Token(attempt.token),
             lease_ms: job.lease_ms,

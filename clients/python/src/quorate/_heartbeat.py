@@ -107,11 +107,12 @@ class _Lease:
     runs_once: bool = False
     #: Whether its task's limit also counts if the token may not read the job's own.
     is_strict: bool = False
+    #: When its time limit is reached, as far as is known. Before release 0.6, claims don't name the limit.
+    limit_at: float = _NEVER
     #: When it ends by this machine's clock, and when it is extended next.
     ends_at: float = 0
     due_at: float = 0
-    #: When its time limit is reached, as far as is known, and whether a server was asked for that.
-    limit_at: float = _NEVER
+    #: Whether a server was asked for its time limit.
     was_asked: bool = False
     #: When the worker was notified that the function is overdue.
     notified_at: float = _NEVER

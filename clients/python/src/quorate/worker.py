@@ -603,7 +603,8 @@ class _WorkerRun:
             lease, runs_once = job._raw["lease_expires_in_ms"] / 1000, job._max_attempts == 1
             limit, is_strict = limits.get(job.type, 0), self._worker._is_replaced
             on_lost = functools.partial(self._on_lost, job)
-            held.append(((job.id, job.token, lease, now, slot, begins_by, limit, runs_once, is_strict), on_lost))
+            limit_at = [now + job._raw["run_max_ms"] / 1000] if "run_max_ms" in job._raw else []
+            held.append(((job.id, job.token, lease, now, slot, begins_by, limit, runs_once, is_strict, *limit_at), on_lost))
         self._leases.hold(held)
         return jobs
 

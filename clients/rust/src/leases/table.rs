@@ -254,6 +254,7 @@ mod tests {
     fn work((token, lease_ms): (u64, u64)) -> GrantedWork {
         GrantedWork {
             share: None,
+            run_max_ms: None,
             work_id: JobId::parse("a").unwrap(),
             queue: QueueName::parse("q").unwrap(),
             work_type: WorkType::parse("t").unwrap(),

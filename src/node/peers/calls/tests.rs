@@ -32,6 +32,7 @@ fn contact() -> QuorumContact {
 fn grant() -> Grant {
     Grant {
         share: queue::GrantShare::default(),
+        run_max_ms: queue::GrantTimeLimit::default(),
         job: id("j"),
         queue: queue("q"),
         work_type: work_type("t"),
@@ -498,9 +499,12 @@ fn responses_keep_the_bytes_of_their_format() {
     let logs = log_responses().map(|it| ("job_logs", Response::JobLogs(it)));
     let fitness = ServerFitness { obstacle: Some("o".into()), start_error: None };
     let lookup = raft::LookupStatus { name: "n".into(), took_ms: 2, error: Some("e".into()) };
+    let limited = Grant { run_max_ms: queue::GrantTimeLimit(Some(9)), ..grant() };
+    let limited = outcome(Ok(CommandReply::Claimed(vec![ClaimedJob::Granted(limited)])));
     let responses: Vec<_> = responses
         .chain(logs)
         .chain([("dns", Response::Dns(Some(lookup))), ("fitness", Response::Fitness(fitness))])
+        .chain([("granted_with_limit", Response::Submitted(vec![Ok(vec![limited])]))])
         .collect();
     let encoded: Vec<_> =
         responses.iter().map(|(name, it)| ((*name).to_owned(), it.encode())).collect();
