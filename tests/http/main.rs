@@ -44,6 +44,7 @@ mod retention;
 mod retry;
 mod rules;
 mod rust_client;
+mod rust_tasks;
 mod saved;
 mod schedules;
 mod schemas;

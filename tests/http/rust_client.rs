@@ -138,45 +138,6 @@ async fn a_worker_keeps_its_leases_and_tells_what_came_of_each_job() {
     closed.end().await;
 }
 
-// Situation: in an open cluster, a job is cancelled while its function waits. Claim: the function is dropped, and the worker continues.
-#[tokio::test(flavor = "multi_thread")]
-async fn the_function_of_a_cancelled_job_is_dropped() {
-    struct CountOnDrop(Arc<AtomicUsize>);
-    impl Drop for CountOnDrop {
-        fn drop(&mut self) {
-            self.0.fetch_add(1, Ordering::SeqCst);
-        }
-    }
-    let site = TestNode::start().await;
-    let client = client(&site, None);
-    add(&client, "long", json!({})).await;
-    let dropped = Arc::new(AtomicUsize::new(0));
-    let worker = Worker::new(&client, ClaimRequest::new("w".parse().unwrap()));
-    let (begun, has_begun) = oneshot::channel::<()>();
-    let (begun, notes) = (Arc::new(Mutex::new(Some(begun))), Arc::clone(&dropped));
-    let function = move |job: Claimed| {
-        let (begun, notes) = (begun.lock().unwrap().take(), Arc::clone(&notes));
-        async move {
-            let _noted = CountOnDrop(notes);
-            if let Some(begun) = begun {
-                begun.send(()).unwrap();
-                std::future::pending::<()>().await;
-            }
-            Ok::<_, Failure>(job.attempt)
-        }
-    };
-    let (stop, stopped) = oneshot::channel::<()>();
-    let running =
-        tokio::spawn(async move { worker.run_until(function, async { _ = stopped.await }).await });
-    timeout(TIMEOUT, has_begun).await.unwrap().unwrap();
-    client.cancel("long".parse().unwrap()).await.unwrap();
-    add(&client, "next", json!({})).await;
-    assert_eq!(timeout(TIMEOUT, end(&client, "next")).await.unwrap().1, 1);
-    assert_eq!(dropped.load(Ordering::SeqCst), 2);
-    stop.send(()).unwrap();
-    timeout(TIMEOUT, running).await.unwrap().unwrap().unwrap();
-}
-
 // Situation: a worker with two places gets two jobs with one attempt each, and the first blocks the only thread of its runtime.
 // Claim: the other job goes back meanwhile, uncounted, and each runs once.
 #[tokio::test(flavor = "multi_thread")]

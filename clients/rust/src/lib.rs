@@ -42,6 +42,7 @@ mod servers;
 mod share_pause;
 mod shared_claims;
 mod statistics;
+mod task;
 mod tls_error;
 mod token_source;
 mod transport;
@@ -61,9 +62,10 @@ pub use leases::{HeartbeatStatus, Lease, Leases, Lost};
 pub use list::ListRequest;
 pub use names::{known_hosts_variable, resolve_names};
 pub use options::Options;
+pub use task::{Added, Task, TaskError};
 pub use token_source::nonblocking_source;
 pub use trust::Trust;
-pub use worker::{Claimed, Failure, Worker};
+pub use worker::{Children, Claimed, Failure, Message, StepError, Tasks, Worker};
 
 /// The names of jobs, queues and workers.
 pub use queue;

@@ -1,35 +1,39 @@
 //! Runs a function for each job that a claim gets.
 
 use std::{
-    error::Error,
-    fmt, iter,
+    fmt,
     ops::Deref,
     sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
+        Arc, OnceLock,
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::value::{RawValue, to_raw_value};
-use tokio::{signal, task::JoinError, time::sleep};
+use tokio::{signal, sync::watch, task::JoinError, time::sleep};
 
 use crate::{
     Client, ClientError, Coalescing,
     calls::milliseconds,
     leases::{Lease, Leases, Lost},
-    queue::SHARE_PAUSE_MS_MAX,
     wire::{
-        AddRequest, ClaimRequest, Code, CompleteRequest, Done, FailRequest, GrantedWork,
-        ReleaseRequest, Work,
+        AccessToken, AddRequest, ClaimRequest, Code, CompleteRequest, Done, FailRequest,
+        GrantedWork, ReleaseRequest, Work, WorkflowFailRequest,
     },
 };
 
+mod failure;
 pub(crate) mod resume;
 mod slots;
+mod tasks;
+mod workflow;
 
+pub use failure::{Failure, StepError};
 use slots::SlotContext;
+pub use tasks::Tasks;
+pub use workflow::{Children, Message};
 
 /// How long one claim waits for a job, ms, unless the claim says otherwise.
 const CLAIM_WAITS_MS: u64 = 20_000;
@@ -47,6 +51,8 @@ pub struct Worker {
     client: Coalescing,
     claim: ClaimRequest,
     concurrency: usize,
+    /// The number of claims so far, if the queues take turns at being first.
+    rotation: Option<Arc<AtomicUsize>>,
 }
 
 impl Worker {
@@ -54,7 +60,7 @@ impl Worker {
     pub fn new(client: &Client, claim: ClaimRequest) -> Self {
         let wait_ms = claim.wait_ms.or(Some(CLAIM_WAITS_MS));
         let claim = ClaimRequest { wait_ms, ..claim };
-        Self { client: Coalescing::new(client.clone()), claim, concurrency: 1 }
+        Self { client: Coalescing::new(client.clone()), claim, concurrency: 1, rotation: None }
     }
 
     /// Sets how many jobs may run at once; at least one.
@@ -100,6 +106,14 @@ impl Worker {
             }
         };
         outcome.expect("the worker's thread doesn't panic")
+    }
+
+    fn next_claim(&self) -> ClaimRequest {
+        let mut claim = self.claim.clone();
+        let turn = self.rotation.as_ref().map_or(0, |it| it.fetch_add(1, Ordering::Relaxed));
+        let first = turn.checked_rem(claim.queues.len()).unwrap_or(0);
+        claim.queues.rotate_left(first);
+        claim
     }
 }
 
@@ -148,62 +162,6 @@ fn panicked(error: JoinError) -> JobOutcome {
     JobOutcome::Failed(Failure::new(format!("panicked: {}", said.unwrap_or_default())))
 }
 
-/// The reason why an attempt failed, and whether the job is retried. `?` converts any error to a `Failure`, after which
-/// the job is retried with its backoff.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Failure {
-    error: String,
-    retry: Option<bool>,
-    retry_in: Option<Duration>,
-    /// Whether the job goes back, and its attempt doesn't count.
-    is_release: bool,
-    pause_share_ms: Option<u64>,
-}
-
-impl Failure {
-    /// Fails the attempt. The job is retried after its backoff.
-    pub fn new(error: impl Into<String>) -> Self {
-        Self {
-            error: error.into(),
-            retry: None,
-            retry_in: None,
-            is_release: false,
-            pause_share_ms: None,
-        }
-    }
-
-    /// Fails the attempt. The job is retried after this time.
-    pub fn retry_in(error: impl Into<String>, pause: Duration) -> Self {
-        Self { retry_in: Some(pause), ..Self::new(error) }
-    }
-
-    /// Fails the job, even if it has attempts left.
-    pub fn for_good(error: impl Into<String>) -> Self {
-        Self { retry: Some(false), ..Self::new(error) }
-    }
-
-    /// Releases the job, to run again after this time (snooze). The attempt doesn't count, and the job gets no error.
-    pub fn release(delay: Duration) -> Self {
-        Self { is_release: true, ..Self::retry_in("", delay) }
-    }
-
-    /// Also pauses the job's share: none of its jobs in this queue start for that long, at most 24 hours. Has no effect
-    /// on a job without a share, or in a cluster that is too old for it.
-    #[must_use]
-    pub fn pause_share(self, pause: Duration) -> Self {
-        let ms = milliseconds(pause).min(SHARE_PAUSE_MS_MAX);
-        Self { pause_share_ms: (ms > 0).then_some(ms), ..self }
-    }
-}
-
-impl<E: Error> From<E> for Failure {
-    fn from(error: E) -> Self {
-        let causes =
-            iter::successors(error.source(), |cause: &&(dyn Error + 'static)| (*cause).source());
-        Self::new(causes.fold(error.to_string(), |said, cause| format!("{said}: {cause}")))
-    }
-}
-
 /// A job that a [`Worker`]'s function got. It has all fields of [`GrantedWork`]; `job.token` is the fencing token.
 /// Clones stand for the same job; cheap to clone.
 #[derive(Clone)]
@@ -222,6 +180,10 @@ struct ClaimedJobInner {
     is_in_wait: AtomicBool,
     /// Whether the function has saved a step or a checkpoint.
     has_saved: AtomicBool,
+    /// Whether the worker is shutting down.
+    is_ending: watch::Receiver<bool>,
+    /// Exists once the function has called a step or a wait.
+    run: OnceLock<Box<workflow::Run>>,
 }
 
 impl Deref for Claimed {
@@ -239,7 +201,12 @@ impl fmt::Debug for Claimed {
 }
 
 impl Claimed {
-    fn new(client: Coalescing, leases: &Leases, work: GrantedWork) -> Self {
+    fn new(
+        client: Coalescing,
+        leases: &Leases,
+        work: GrantedWork,
+        is_ending: watch::Receiver<bool>,
+    ) -> Self {
         let lease = leases.hold_running(&work);
         let (is_decided, is_settled, is_in_wait, has_saved) = Default::default();
         Self {
@@ -251,6 +218,8 @@ impl Claimed {
                 is_settled,
                 is_in_wait,
                 has_saved,
+                is_ending,
+                run: OnceLock::new(),
             }),
         }
     }
@@ -301,6 +270,14 @@ impl Claimed {
         Ok(())
     }
 
+    /// Hides the worker's access token in a text that the cluster will store.
+    fn masked(&self, text: &str) -> String {
+        let token = self.claimed.client.client().access_token();
+        // The token of an access file may be an ordinary word.
+        let secret = token.as_ref().map(AccessToken::secret).filter(|it| it.len() >= 8);
+        secret.map_or_else(|| text.to_owned(), |secret| text.replace(secret, "***"))
+    }
+
     fn completion(&self, result: Option<Box<RawValue>>) -> CompleteRequest {
         CompleteRequest { work_id: self.work_id.clone(), token: self.token, result, then: vec![] }
     }
@@ -333,21 +310,25 @@ impl Claimed {
                 client.client().release(&request).await.map(|_| None)?
             }
             JobOutcome::Failed(failure) => {
+                let (error, forget) = (self.masked(&failure.error), self.forgettable(failure));
                 let request = FailRequest {
                     work_id: self.work_id.clone(),
                     token: self.token,
-                    error: Some(failure.error.clone()),
+                    error: Some(error.clone()),
                     retry: failure.retry,
                     retry_in_ms: failure.retry_in.map(milliseconds),
                     min_backoff_ms: None,
                     pause_share_ms: failure.pause_share_ms,
                 };
                 let (response, next) = match claim {
+                    _ if !forget.is_empty() => {
+                        let request = WorkflowFailRequest { request, forget, interrupted: false };
+                        (client.client().workflow_fail(&request).await?.value, None)
+                    }
                     Some(claim) => client.client().fail_and_claim(&request, claim).await?,
                     None => (client.client().fail(&request).await?.value, None),
                 };
-                let (job, work_type, attempt, error) =
-                    (&self.work_id, &self.work_type, self.attempt, &failure.error);
+                let (job, work_type, attempt) = (&self.work_id, &self.work_type, self.attempt);
                 if response.status == Done::Failed || response.last_attempt {
                     tracing::error!(%job, %work_type, attempt, error, "job failed permanently");
                 } else {

@@ -152,12 +152,17 @@ where
             self.is_accepted.fetch_or(claimed.is_ok(), Ordering::Relaxed);
             match claimed {
                 Ok(Some(Work::Granted(work))) => {
-                    let job = Claimed::new(self.worker.client.clone(), &self.leases, *work);
+                    let job = Claimed::new(
+                        self.worker.client.clone(),
+                        &self.leases,
+                        *work,
+                        self.is_ending.subscribe(),
+                    );
                     let ended = self.carry_out(&job, turn).await;
                     was_late = matches!(ended, Some(JobOutcome::NotBegun));
                     while report.join_next().await.is_some() {}
                     let Some(ended) = ended else { continue };
-                    let claim = (!self.is_ending()).then(|| self.worker.claim.clone());
+                    let claim = (!self.is_ending()).then(|| self.worker.next_claim());
                     match job.end(&self.client, &ended, claim).await {
                         Ok(work) => next = work,
                         Err(error) => {
@@ -198,7 +203,7 @@ where
             self.leases.expect_jobs().await;
             tokio::select! {
                 () = self.until_ending() => Ok(None),
-                () = self.until_thread_is_free() => self.client.claim(self.worker.claim.clone()).await,
+                () = self.until_thread_is_free() => self.client.claim(self.worker.next_claim()).await,
             }
         };
         let too_late = async {
@@ -244,10 +249,9 @@ where
             if !claimed.is_first_to_decide() {
                 return JobOutcome::NotBegun;
             }
-            super::resume::CURRENT_JOB
-                .scope(claimed.clone(), (pool.function)(claimed))
-                .await
-                .map_or_else(JobOutcome::Failed, completed)
+            let doing = (pool.function)(claimed.clone());
+            let ended = super::resume::CURRENT_JOB.scope(claimed.clone(), doing).await;
+            claimed.end_run(ended).await.map_or_else(JobOutcome::Failed, completed)
         };
         let span = tracing::info_span!("job", job = %job.work_id, work_type = %job.work_type, attempt = job.attempt);
         doing.spawn_on(function.instrument(span), &self.runtime);

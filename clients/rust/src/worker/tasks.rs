@@ -1,0 +1,143 @@
+//! Runs the jobs of typed tasks, each with its own function.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    pin::Pin,
+    sync::Arc,
+    time::Duration,
+};
+
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::{
+    Value,
+    value::{RawValue, to_raw_value},
+};
+
+use super::{Claimed, Failure, Worker, shutdown_signal};
+use crate::{
+    ClientError, Task,
+    queue::{QueueName, WorkType},
+    wire::{CLAIM_NAMES_MAX, Code},
+};
+
+/// How long a job that this worker can't start is left to other workers.
+const RELEASE_DELAY: Duration = Duration::from_secs(5);
+
+type Running = Pin<Box<dyn Future<Output = Result<Box<RawValue>, Failure>> + Send>>;
+type Handler = Arc<dyn Fn(Claimed) -> Result<Running, Failure> + Send + Sync>;
+
+/// The tasks of a worker, and their functions.
+#[derive(Clone, Default)]
+pub struct Tasks {
+    handlers: BTreeMap<WorkType, Handler>,
+    queues: BTreeSet<QueueName>,
+}
+
+impl Tasks {
+    /// Creates an empty set.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Adds a task with the function that runs its jobs. Arguments of another type fail the attempt.
+    ///
+    /// # Panics
+    /// If the task's name or queue is invalid, or the name already has a function.
+    #[must_use]
+    pub fn on<Args, Output, Doing>(
+        mut self,
+        task: Task<Args, Output>,
+        function: impl Fn(Args, Claimed) -> Doing + Send + Sync + 'static,
+    ) -> Self
+    where
+        Args: DeserializeOwned,
+        Output: Serialize,
+        Doing: Future<Output = Result<Output, Failure>> + Send + 'static,
+    {
+        let (work_type, queue) = task.names().unwrap_or_else(|error| panic!("{error}"));
+        let handler = move |job: Claimed| -> Result<Running, Failure> {
+            let invalid = |error| Failure::new(format!("invalid arguments: {error}"));
+            let doing = function(job.read().map_err(invalid)?, job);
+            let not_json =
+                |error| Failure::for_good(format!("its result isn't valid JSON: {error}"));
+            Ok(Box::pin(async move { to_raw_value(&doing.await?).map_err(not_json) }))
+        };
+        let earlier = self.handlers.insert(work_type, Arc::new(handler));
+        assert!(earlier.is_none(), "{task:?} already has a function");
+        self.queues.insert(queue);
+        self
+    }
+
+    async fn dispatch(self: Arc<Self>, job: Claimed) -> Result<Box<RawValue>, Failure> {
+        let Some(handler) = self.handlers.get(&job.work_type) else {
+            tracing::warn!("released the job, because this worker has no task of its type");
+            return Err(Failure::release(RELEASE_DELAY));
+        };
+        refuse_references(&job).await?;
+        handler(job)?.await
+    }
+}
+
+impl fmt::Debug for Tasks {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_set().entries(self.handlers.keys()).finish()
+    }
+}
+
+impl Worker {
+    /// Like [`Worker::run`], for typed tasks. Unless the claim names types and queues, the worker claims those of the tasks, and
+    /// the queues take turns.
+    pub async fn run_tasks(&self, tasks: Tasks) -> Result<(), ClientError> {
+        self.run_tasks_until(tasks, shutdown_signal()).await
+    }
+
+    /// Like [`Worker::run_tasks`], until `end` is ready.
+    ///
+    /// # Panics
+    /// If `tasks` is empty.
+    pub async fn run_tasks_until(
+        &self,
+        tasks: Tasks,
+        end: impl Future<Output = ()>,
+    ) -> Result<(), ClientError> {
+        assert!(!tasks.handlers.is_empty(), "the worker has no tasks: add them with `Tasks::on`");
+        let mut worker = self.clone();
+        if worker.claim.work_types.is_empty() && tasks.handlers.len() <= CLAIM_NAMES_MAX {
+            worker.claim.work_types = tasks.handlers.keys().cloned().collect();
+        }
+        if worker.claim.queues.is_empty() {
+            worker.claim.queues = tasks.queues.iter().cloned().collect();
+            worker.rotation = Some(Arc::default());
+        }
+        let tasks = Arc::new(tasks);
+        worker.run_until(move |job| Arc::clone(&tasks).dispatch(job), end).await
+    }
+}
+
+/// Fails a job whose argument, or an item of it, is `{"$result": ID}` for one of its dependencies. The function would get a wrong value.
+async fn refuse_references(job: &Claimed) -> Result<(), Failure> {
+    if !job.payload.get().contains("$result") {
+        return Ok(());
+    }
+    let arguments: BTreeMap<String, Value> = job.read().unwrap_or_default();
+    let items = arguments
+        .values()
+        .flat_map(|it| it.as_array().map_or(std::slice::from_ref(it), Vec::as_slice));
+    let objects = items.filter_map(Value::as_object).filter(|it| it.len() == 1);
+    let mut ids: Vec<&str> = objects.filter_map(|it| it.get("$result")?.as_str()).collect();
+    if !ids.is_empty() {
+        match job.claimed.client.client().get(&job.work_id, Duration::ZERO).await {
+            Ok(found) => {
+                ids.retain(|id| found.value.job.depends_on.iter().any(|it| it.as_str() == *id));
+            }
+            Err(ClientError::Api(error)) if error.code == Code::Forbidden => {}
+            Err(_) => return Err(Failure::release(RELEASE_DELAY)),
+        }
+    }
+    ids.first().map_or(Ok(()), |id| {
+        Err(Failure::for_good(format!(
+            "an argument refers to the result of job {id} (`$result`), which only Python workers resolve. Pass the value, or the job's id"
+        )))
+    })
+}

@@ -1,0 +1,21 @@
+//! Workflows: steps, waits and child jobs, whose outcomes are saved and replayed by name.
+//!
+//! ```text
+//!   step, wait, children   what the function calls
+//!   call                   one call, from its first poll until its outcome is delivered or it is dropped
+//!   run                    what the calls of one run share
+//!   turn                   the requests, one at a time
+//! ```
+//! **Invariants:** an outcome is saved, or the attempt is marked as `unsaved`, before the function gets it. The job is released
+//! only while no call is working. Any error other than a saved outcome ends the run, because a replay wouldn't repeat it.
+
+mod call;
+mod children;
+mod run;
+mod step;
+mod turn;
+mod wait;
+
+pub use children::Children;
+pub(super) use run::Run;
+pub use wait::Message;

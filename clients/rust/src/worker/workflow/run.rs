@@ -1,0 +1,195 @@
+//! The state of one run of a workflow's function, and the run's end.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use tokio::{
+    sync::{Mutex, OnceCell, watch},
+    time::{Instant, sleep, timeout},
+};
+
+use super::turn::{Outbox, RETRY_DELAY};
+use crate::{
+    Claimed, Failure,
+    queue::{OutcomeKind, StepName},
+    wire::SavedResponse,
+};
+
+/// A step or a wait. They have separate names.
+pub(super) type Key = (OutcomeKind, StepName);
+
+/// What the calls of one run share.
+#[derive(Default)]
+pub(in crate::worker) struct Run {
+    /// What the job had saved before this run, and when that was read.
+    pub(super) history: OnceCell<(SavedResponse, Instant)>,
+    pub(super) state: watch::Sender<RunState>,
+    pub(super) outbox: Arc<Mutex<Outbox>>,
+}
+
+#[derive(Default)]
+pub(super) struct RunState {
+    pub(super) calls: Vec<CallRecord>,
+    /// The calls that have no outcome yet, and those of them that aren't waiting.
+    pub(super) pending: usize,
+    pub(super) working: usize,
+    /// When a call last began or ended.
+    pub(super) active_at: Option<Instant>,
+    /// The steps that are in a backoff.
+    pub(super) retries: BTreeMap<StepName, StepRetry>,
+    pub(super) open_wait: Option<StepName>,
+    /// The number of steps that a shutdown holds back.
+    pub(super) held_back: usize,
+    /// The markers of dropped calls that the next call must save.
+    pub(super) markers: Vec<StepName>,
+    /// The number of delivered outcomes, and how many of them were errors or the ends of waits.
+    pub(super) delivered: usize,
+    pub(super) alarms: usize,
+    /// The steps that have made a call themselves. Their outcomes aren't saved.
+    pub(super) misused: Vec<StepName>,
+    pub(super) has_checkpoint: bool,
+    /// The pause that a step's last attempt has asked for.
+    pub(super) pause_share_ms: Option<u64>,
+    /// Whether the function has returned or restarts. Its waits and backoffs are then abandoned.
+    pub(super) has_ended: bool,
+    /// The error that has ended the run.
+    pub(super) error: Option<Failure>,
+}
+
+pub(super) struct CallRecord {
+    pub(super) key: Key,
+    pub(super) has_failed: bool,
+    /// The counts of [`RunState`] at the time of the call.
+    pub(super) delivered: usize,
+    pub(super) alarms: usize,
+}
+
+/// The next attempt of a step.
+#[derive(Clone)]
+pub(super) struct StepRetry {
+    pub(super) at: Instant,
+    pub(super) reason: String,
+    pub(super) pause_share_ms: Option<u64>,
+}
+
+impl RunState {
+    /// The earliest retry, with the longest pause that any retry asks for.
+    pub(super) fn next_retry(&self) -> Option<StepRetry> {
+        let pause_share_ms = self.retries.values().filter_map(|it| it.pause_share_ms).max();
+        let earliest = self.retries.values().min_by_key(|it| it.at)?;
+        Some(StepRetry { pause_share_ms, ..earliest.clone() })
+    }
+}
+
+/// What calls return once the job is released. The worker doesn't report it.
+pub(super) fn suspended() -> Failure {
+    Failure::new("the job is suspended, or its run has ended")
+}
+
+impl Claimed {
+    pub(super) fn run(&self) -> &Run {
+        self.claimed.run.get_or_init(Box::default)
+    }
+
+    pub(super) fn state<T>(&self, read: impl FnOnce(&RunState) -> T) -> T {
+        read(&self.run().state.borrow())
+    }
+
+    pub(super) fn change(&self, change: impl FnOnce(&mut RunState)) {
+        self.run().state.send_modify(change);
+    }
+
+    /// Waits until a condition holds or the time is up.
+    pub(super) async fn until(&self, time: Duration, holds: impl FnMut(&RunState) -> bool) {
+        let mut states = self.run().state.subscribe();
+        _ = timeout(time, async { states.wait_for(holds).await.is_ok() }).await;
+    }
+
+    /// Ends the run. Returns the first error that has done so, which all later calls return.
+    pub(super) fn abort(&self, mut failure: Failure) -> Failure {
+        self.change(|state| failure = state.error.get_or_insert_with(|| failure.clone()).clone());
+        failure
+    }
+
+    /// Fails the job for a mistake in its code.
+    pub(super) fn misuse(&self, mistake: impl Into<String>) -> Failure {
+        self.abort(Failure::for_good(mistake))
+    }
+
+    pub(super) fn check_held(&self) -> Result<(), Failure> {
+        let is_gone =
+            self.claimed.is_settled.load(Relaxed) || self.claimed.lease.is_lost().is_some();
+        if is_gone { Err(self.abort(suspended())) } else { Ok(()) }
+    }
+
+    /// Returns an error unless the run may continue.
+    pub(super) fn check(&self) -> Result<(), Failure> {
+        self.check_held()?;
+        self.state(|state| state.error.clone()).map_or(Ok(()), Err)
+    }
+
+    /// Whether the job should move to another worker at its next call.
+    pub(super) fn is_draining(&self) -> bool {
+        *self.claimed.is_ending.borrow() && self.max_attempts > 1
+    }
+
+    /// Waits for the steps that still run in other tasks.
+    pub(super) async fn end_calls(&self) {
+        self.change(|state| state.has_ended = true);
+        self.until(Duration::MAX, |state| state.pending == 0).await;
+    }
+
+    /// Lets all steps end and save, and returns the attempt's outcome.
+    pub(in crate::worker) async fn end_run<T>(
+        &self,
+        ended: Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        if self.claimed.run.get().is_none() {
+            return ended;
+        }
+        self.end_calls().await;
+        let is_release = ended.as_ref().is_err_and(|it| it.is_release);
+        // A release with unsaved outcomes would fail the job.
+        while !self.in_turn(|mut turn| async move { turn.flush(true).await }).await? && is_release {
+            sleep(RETRY_DELAY).await;
+        }
+        self.check()?;
+        ended.map_err(|mut failure| {
+            failure.pause_share_ms = failure.pause_share_ms.or(self.state(|it| it.pause_share_ms));
+            failure
+        })
+    }
+
+    /// The failed steps and children that an operator's retry may run again, because the function can't have acted on their failure.
+    pub(in crate::worker) fn forgettable(&self, failure: &Failure) -> Vec<StepName> {
+        let Some((history, _)) = self.claimed.run.get().and_then(|run| run.history.get()) else {
+            return Vec::new();
+        };
+        let order = history.order.as_deref().unwrap_or_default();
+        let position = |key: &Key| order.iter().position(|it| it == key).unwrap_or(usize::MAX);
+        let raised = failure.step_error().map(|error| error.step.as_str());
+        self.state(|state| {
+            let Some(last) = state.calls.last() else { return Vec::new() };
+            // An earlier run may have got further than this one, and handled the error.
+            let is_step = |key: &Key| key.0 == OutcomeKind::Step;
+            let called: BTreeSet<_> =
+                state.calls.iter().map(|it| (is_step(&it.key), &it.key.1)).collect();
+            let retried =
+                history.errors.iter().flatten().map(|(name, _)| (OutcomeKind::Step, name.clone()));
+            let known = order.iter().cloned().chain(retried);
+            let missed = known.filter(|key| {
+                !called.contains(&(is_step(key), &key.1)) && !super::call::is_marker(&key.1)
+            });
+            let furthest = missed.map(|key| position(&key)).max().unwrap_or(0);
+            let unhandled = state.calls.iter().filter(|call| {
+                call.has_failed && call.alarms == last.alarms && position(&call.key) >= furthest
+                    // A step that other values have overtaken may have lost a race.
+                    && (call.delivered == last.delivered || raised == Some(call.key.1.as_str()))
+            });
+            unhandled.map(|call| call.key.1.clone()).collect()
+        })
+    }
+}

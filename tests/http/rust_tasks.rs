@@ -1,0 +1,185 @@
+//! Typed tasks and workflows of the Rust client. `clients/replay` interrupts generated workflows; these tests cover what only Rust has.
+
+use std::{
+    collections::HashMap,
+    future::pending,
+    pin::pin,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use quorate::{
+    client::{Claimed, Client, Failure, Options, Task, TaskError, Tasks, Worker},
+    wire::ClaimRequest,
+};
+use serde_json::{Value, json};
+
+use crate::support::{TIMEOUT, TestNode};
+
+const PARENT: Task<(), Value> = Task::new("parent");
+const COUNT: Task<HashMap<String, u8>, usize> = Task::new("count").queue("children");
+/// Long enough to release the job.
+const NAP: Duration = Duration::from_millis(200);
+
+/// Records the executions of steps.
+#[derive(Clone, Default)]
+struct Effects(Arc<Mutex<Vec<&'static str>>>);
+
+impl Effects {
+    async fn run(&self, name: &'static str) -> Result<(), Failure> {
+        self.0.lock().unwrap().push(name);
+        match name {
+            "hangs" => pending().await,
+            "fails" => Err(Failure::for_good("on purpose")),
+            _ => Ok(()),
+        }
+    }
+
+    async fn step(&self, job: &Claimed, name: &'static str) -> Result<(), Failure> {
+        job.step(name, || self.run(name)).await
+    }
+}
+
+/// Runs one job of a workflow. Returns its result or error, and the steps that have executed, sorted.
+async fn run<Doing>(
+    workflow: impl Fn(Claimed, Effects) -> Doing + Send + Sync + 'static,
+) -> (Result<Value, String>, Vec<&'static str>)
+where
+    Doing: Future<Output = Result<Value, Failure>> + Send + 'static,
+{
+    let (site, effects) = (TestNode::start().await, Effects::default());
+    site.until_ready().await;
+    let client = Client::new(Options {
+        addresses: vec![format!("http://{}", site.address).parse().unwrap()],
+        timeout: TIMEOUT,
+        patience: Options::DEFAULT_PATIENCE,
+        access_token: None,
+    });
+    let of_worker = effects.clone();
+    let tasks = Tasks::new()
+        .on(PARENT, move |(), job| workflow(job, of_worker.clone()))
+        .on(COUNT, |fields, _| async move { Ok(fields.len()) });
+    let (added, mut result) = (PARENT.add(&client, &()).await.unwrap(), None);
+    let worker = Worker::new(&client, ClaimRequest::new("w".parse().unwrap()));
+    worker
+        .run_tasks_until(tasks, async { result = Some(added.result(TIMEOUT).await) })
+        .await
+        .unwrap();
+    let result = result.unwrap().map_err(|error| match error {
+        TaskError::Unsuccessful(job) if job.attempt == Some(1) => job.error.unwrap(),
+        other => panic!("{other}"),
+    });
+    let mut effects = effects.0.lock().unwrap().clone();
+    effects.sort_unstable();
+    (result, effects)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn step_dropped_by_try_join_never_runs_after_the_refund() {
+    let ended = run(|job, effects| async move {
+        let shipping = async {
+            effects.step(&job, "hangs").await?;
+            effects.step(&job, "ship").await
+        };
+        let failure = tokio::try_join!(shipping, effects.step(&job, "fails")).unwrap_err();
+        effects.step(&job, "refund").await?;
+        job.sleep("first", NAP).await?;
+        job.sleep("second", NAP).await?;
+        Ok(failure.step_error().map(|it| it.step.clone()).into())
+    });
+    assert_eq!(ended.await, (Ok(json!("fails")), vec!["fails", "hangs", "refund"]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn select_has_the_same_winner_in_every_run() {
+    let (result, effects) = run(|job, effects| async move {
+        let winner = tokio::select! {
+            ended = effects.step(&job, "a") => ended.map(|()| "a won")?,
+            ended = effects.step(&job, "b") => ended.map(|()| "b won")?,
+        };
+        effects.step(&job, winner).await?;
+        for round in 0..8 {
+            job.sleep(&format!("nap {round}"), NAP / 4).await?;
+        }
+        Ok(winner.into())
+    })
+    .await;
+    let winners: Vec<_> = effects.into_iter().filter(|it| it.ends_with("won")).collect();
+    assert_eq!(json!(winners), json!([result.unwrap()]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn step_that_timed_out_stays_failed() {
+    let ended = run(|job, effects| async move {
+        let limit = if effects.0.lock().unwrap().is_empty() { NAP * 5 } else { TIMEOUT };
+        let ended = tokio::time::timeout(limit, effects.step(&job, "hangs")).await;
+        job.sleep("nap", NAP).await?;
+        Ok(matches!(ended, Ok(Ok(()))).into())
+    });
+    assert_eq!(ended.await, (Ok(json!(false)), vec!["hangs"]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn call_that_is_not_polled_blocks_no_other_call() {
+    let ended = run(|job, effects| async move {
+        let mut first = pin!(effects.step(&job, "first"));
+        tokio::select! {
+            biased;
+            () = async { while effects.0.lock().unwrap().is_empty() { tokio::task::yield_now().await } } => {}
+            ended = &mut first => return ended.map(|()| json!("too early")),
+        }
+        effects.step(&job, "second").await?;
+        first.await.map(|()| Value::Null)
+    });
+    assert_eq!(ended.await, (Ok(Value::Null), vec!["first", "second"]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mistakes_fail_the_job_even_if_it_ignores_their_errors() {
+    for mistake in
+        ["used twice", "inside the step", "can't be saved", "at once", "both checkpoints"]
+    {
+        let (result, effects) = run(move |job, effects| async move {
+            effects.step(&job, "first").await?;
+            _ = match mistake {
+                "used twice" => effects.step(&job, "first").await,
+                "inside the step" => job.step("outer", || effects.step(&job, "inner")).await,
+                "can't be saved" => job.step("nan", || async { Ok(f64::NAN) }).await.map(drop),
+                "at once" => tokio::join!(job.sleep("a", TIMEOUT), job.sleep("b", TIMEOUT)).0,
+                _ => job.checkpoint(&1).await,
+            };
+            _ = effects.step(&job, "later").await;
+            Ok(Value::Null)
+        })
+        .await;
+        assert!(result.as_ref().is_err_and(|it| it.contains(mistake)), "{mistake}: {result:?}");
+        assert_eq!(effects, ["first"], "{mistake}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn children_share_one_slot_with_their_parent() {
+    let (result, _) = run(|job, _| async move {
+        // The order of a `HashMap` differs between runs.
+        let fields = |count| (0..count).map(|it| (format!("key {it}"), it)).collect();
+        let first = job.call("one", COUNT, &fields(2)).await?;
+        let items: Vec<_> = (0..30).map(fields).collect();
+        Ok(json!([first, job.gather("many", COUNT, &items).await?]))
+    })
+    .await;
+    assert_eq!(result, Ok(json!([2, (0..30).collect::<Vec<_>>()])));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn attempt_resumes_from_the_last_checkpoint() {
+    let (result, _) = run(|job, _| async move {
+        if let Some(at) = job.last_checkpoint::<u8>().await? {
+            return Ok(at.into());
+        }
+        job.checkpoint(&1).await?;
+        job.checkpoint(&2).await?;
+        Err(Failure::retry_in("interrupted", Duration::ZERO))
+    })
+    .await;
+    assert_eq!(result, Ok(json!(2)));
+}
