@@ -1,0 +1,3 @@
+module quorate.invalid/quorate
+
+go 1.23

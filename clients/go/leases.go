@@ -1,0 +1,207 @@
+package quorate
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	// firstRenewalMax bounds the time until a job shows as running.
+	firstRenewalMax    = time.Second
+	renewalIntervalMax = 10 * time.Second
+	renewalTimeoutMin  = 2 * time.Second
+	// listenPause is shorter than the half second after which the servers consider a silent worker dead.
+	listenPause = 100 * time.Millisecond
+)
+
+// A leaseTable renews a worker's leases, and tells their attempts when they are lost.
+type leaseTable struct {
+	client *Client
+	worker string
+	wake   chan struct{}
+
+	mu     sync.Mutex
+	leases map[int64]*lease
+	wakeAt time.Time
+}
+
+type lease struct {
+	ID    string `json:"work_id"`
+	Token int64  `json:"token"`
+
+	length                time.Duration
+	heldAt, dueAt, endsAt time.Time
+	expiry                *time.Timer
+	lose                  func(cause error)
+}
+
+// interval is the time between renewals. Two of three may fail.
+func (l *lease) interval() time.Duration { return min(l.length/3, renewalIntervalMax) }
+
+// timeLeft is the time until the lease counts as lost. That is a little early, so the handler can stop in time.
+func (l *lease) timeLeft() time.Duration {
+	return time.Until(l.endsAt) - min(l.length/20, 500*time.Millisecond)
+}
+
+func newLeaseTable(client *Client, worker string) *leaseTable {
+	return &leaseTable{client: client, worker: worker, wake: make(chan struct{}, 1), leases: map[int64]*lease{}}
+}
+
+// hold renews a lease until drop. If the lease is lost first, it calls lose.
+func (t *leaseTable) hold(g *grant, lose func(cause error)) {
+	now := time.Now()
+	l := &lease{ID: g.ID, Token: g.Token, length: fromMillis(g.Lease), heldAt: now, endsAt: now.Add(fromMillis(g.LeaseLeft)), lose: lose}
+	l.dueAt = now.Add(min(fromMillis(g.LeaseLeft)/3, firstRenewalMax))
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	l.expiry = time.AfterFunc(l.timeLeft(), func() { t.end(l.Token, errLeaseExpired) })
+	t.leases[l.Token] = l
+	t.wakeBy(l.dueAt)
+}
+
+func (t *leaseTable) drop(token int64) { t.end(token, nil) }
+
+func (t *leaseTable) end(token int64, cause error) {
+	t.mu.Lock()
+	l := t.leases[token]
+	delete(t.leases, token)
+	t.mu.Unlock()
+	if l != nil {
+		l.expiry.Stop()
+		if cause != nil {
+			l.lose(cause)
+		}
+	}
+}
+
+func (t *leaseTable) wakeBy(at time.Time) {
+	if at.Before(t.wakeAt) {
+		t.wakeAt = at
+		select {
+		case t.wake <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// renew sends the heartbeats that are due. A slow heartbeat doesn't delay the next one.
+func (t *leaseTable) renew(ctx context.Context) {
+	var beats sync.WaitGroup
+	defer beats.Wait()
+	for ctx.Err() == nil {
+		due, wakeAt := t.takeDue()
+		for page := range slices.Chunk(due, batchItemsMax) {
+			beats.Add(1)
+			go func() {
+				defer beats.Done()
+				t.renewNow(ctx, page)
+			}()
+		}
+		select {
+		case <-time.After(time.Until(wakeAt)):
+		case <-t.wake:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// takeDue returns the leases to renew now, and the time of the next renewal.
+func (t *leaseTable) takeDue() (due []*lease, next time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	now, isAnyDue := time.Now(), false
+	for _, l := range t.leases {
+		isAnyDue = isAnyDue || !l.dueAt.After(now)
+	}
+	next = now.Add(time.Hour)
+	for _, l := range t.leases {
+		if isAnyDue && l.dueAt.Sub(now) <= min(l.interval(), firstRenewalMax)/2 {
+			due, l.dueAt = append(due, l), now.Add(l.interval())
+		}
+		if l.dueAt.Before(next) {
+			next = l.dueAt
+		}
+	}
+	t.wakeAt = next
+	return due, next
+}
+
+func (t *leaseTable) renewNow(ctx context.Context, leases []*lease) {
+	shortest := renewalIntervalMax
+	for _, l := range leases {
+		shortest = min(shortest, l.interval())
+	}
+	ctx, cancel := context.WithTimeout(ctx, max(shortest/2, renewalTimeoutMin))
+	defer cancel()
+	if _, err := t.beat(ctx, leases, 0); err != nil {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		retryAt := time.Now().Add(min(retryDelay, shortest/4))
+		for _, l := range leases {
+			if retryAt.Before(l.dueAt) {
+				l.dueAt = retryAt
+			}
+		}
+		t.wakeBy(retryAt)
+	}
+}
+
+// listen keeps a waiting heartbeat open. It brings news of cancelled jobs at once, and if the process dies, the
+// closed connection makes the servers requeue its jobs.
+func (t *leaseTable) listen(ctx context.Context) {
+	for ctx.Err() == nil {
+		begun, leases := time.Now(), []*lease{}
+		t.mu.Lock()
+		for _, l := range t.leases {
+			// A short job would probably end first, and the poll with it.
+			if begun.Sub(l.heldAt) > listenPause && len(leases) < batchItemsMax {
+				leases = append(leases, l)
+			}
+		}
+		t.mu.Unlock()
+		switch hasNews, err := t.beat(ctx, leases, longPoll); {
+		case err != nil && !isTransient(err), rejection(err).Code == "unauthorized":
+			sleep(ctx, time.Second)
+		case !hasNews && time.Since(begun) < longPoll/2:
+			sleep(ctx, listenPause)
+		}
+	}
+}
+
+// beat sends a heartbeat and applies its response. It reports whether a lease was lost while it waited.
+func (t *leaseTable) beat(ctx context.Context, leases []*lease, wait time.Duration) (bool, error) {
+	type status struct {
+		Token  int64
+		Status string
+		Left   int64 `json:"lease_expires_in_ms"`
+	}
+	var response struct{ Items, Lost []status }
+	req := post("/work/heartbeat", fields{"node_id": t.worker, "items": leases, "wait_ms": wait.Milliseconds()})
+	req.wait = wait
+	askedAt := time.Now()
+	if err := t.client.call(ctx, req, &response); err != nil {
+		return false, err
+	}
+	for _, item := range slices.Concat(response.Items, response.Lost) {
+		switch item.Status {
+		case "extended":
+			t.extend(item.Token, askedAt.Add(fromMillis(item.Left)))
+		case "cancel_requested":
+			t.end(item.Token, ErrCancelled)
+		case "lost":
+			t.end(item.Token, ErrLeaseLost)
+		}
+	}
+	return len(response.Lost) > 0, nil
+}
+
+func (t *leaseTable) extend(token int64, until time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if l := t.leases[token]; l != nil && until.After(l.endsAt) {
+		l.endsAt = until
+		l.expiry.Reset(l.timeLeft())
+	}
+}

@@ -1,0 +1,146 @@
+package quorate
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+)
+
+const (
+	errorBytesMax  = 16 << 10
+	reasonStopping = "the worker was stopping"
+)
+
+// A completion waits for the next complete_batch.
+type completion struct {
+	ID     string          `json:"work_id"`
+	Token  int64           `json:"token"`
+	Result json.RawMessage `json:"result,omitempty"`
+	stored chan bool
+}
+
+// report sends the attempt's outcome: a release with the fields in unstarted, the error, or else the result.
+func (a *attempt) report(result any, err error, unstarted fields) {
+	switch verdict := verdictOf(err); {
+	case a.held.Err() != nil:
+	case unstarted != nil:
+		unstarted["unstarted"] = true
+		_ = a.settle("release", unstarted, nil)
+	case err == nil:
+		a.complete(result.(json.RawMessage))
+	case verdict.snooze:
+		_ = a.settle("release", fields{"delay_ms": millis(*verdict.delay)}, nil)
+	case context.Cause(a.ctx) == ErrShutdown && !verdict.final:
+		_ = a.settle("release", fields{"reason": reasonStopping}, nil)
+	default:
+		a.fail(err, verdict)
+	}
+}
+
+func (a *attempt) complete(result json.RawMessage) {
+	item := completion{a.job.ID, a.job.Token, result, make(chan bool, 1)}
+	if string(result) == "null" {
+		item.Result = nil
+	}
+	a.pool.completions <- item
+	if <-item.stored {
+		return
+	}
+	// Alone, the job gets its own error, and no other job's result is in its way.
+	if err := a.settle("complete", fields{"result": item.Result}, nil); err != nil {
+		a.fail(fmt.Errorf("the servers rejected the result: %w", err), verdict{final: true})
+	}
+}
+
+func (a *attempt) fail(err error, verdict verdict) {
+	message := err.Error()
+	if errors.Is(a.ctx.Err(), context.DeadlineExceeded) {
+		message = "the job's timeout was reached: " + message
+	}
+	message = cut(a.client.access.mask(message), errorBytesMax)
+	body := fields{"error": message, "retry": !verdict.final}
+	if verdict.delay != nil {
+		body["retry_in_ms"] = millis(*verdict.delay)
+	}
+	if forget := a.workflow.forgettable(err); len(forget) > 0 {
+		body["forget"] = forget
+	}
+	var response struct {
+		Status      string
+		LastAttempt bool `json:"last_attempt"`
+	}
+	if _ = a.settle("fail", body, &response); response.Status == "failed" || response.LastAttempt {
+		a.log().Error("job failed permanently", "error", message)
+	} else if response.Status != "" {
+		a.log().Warn("attempt failed; the job will be retried", "error", message)
+	}
+}
+
+// settle repeats a report until a server accepts it or the lease ends. It returns only a permanent rejection.
+func (a *attempt) settle(verb string, body fields, out any) error {
+	ctx, cancel := a.pool.untilExit()
+	defer cancel()
+	for {
+		err := a.client.call(ctx, a.post(verb, body), out)
+		if err == nil {
+			return nil
+		}
+		isLost := rejection(err).Code == "stale_token" || rejection(err).Code == "not_found"
+		// A rejected token ends the worker, which then must not wait for the lease.
+		isLockedOut := rejection(err).Code == "unauthorized" && a.pool.claiming.Err() != nil
+		if isLost || isLockedOut || isTransient(err) && (a.held.Err() != nil || !sleep(ctx, retryDelay)) {
+			a.log().Warn("can't report the outcome; the job may run again", "error", err)
+			return nil
+		}
+		if !isTransient(err) {
+			a.log().Warn("the servers rejected the outcome", "error", err)
+			return err
+		}
+	}
+}
+
+// untilExit returns a context for a report. It ends shortly after the drain timeout.
+func (p *pool) untilExit() (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(p.calling)
+	stop := context.AfterFunc(p.handling, func() {
+		sleep(ctx, exitTimeout)
+		cancel()
+	})
+	return ctx, func() {
+		stop()
+		cancel()
+	}
+}
+
+// sendCompletions completes all waiting jobs with one request, again and again.
+func (p *pool) sendCompletions(ctx context.Context) {
+	for {
+		var batch []completion
+		select {
+		case item := <-p.completions:
+			batch = append(batch, item)
+		case <-ctx.Done():
+			return
+		}
+		for size, isEmpty := len(batch[0].Result), false; !isEmpty && len(batch) < batchItemsMax && size < batchBytes; {
+			select {
+			case item := <-p.completions:
+				batch, size = append(batch, item), size+len(item.Result)
+			default:
+				isEmpty = true
+			}
+		}
+		var response struct{ Items []struct{ Code string } }
+		req := post("/work/complete_batch", fields{"items": batch})
+		req.failsWhenFull = true
+		// After a failure, each job repeats its own report.
+		limited, cancel := context.WithTimeout(ctx, 2*time.Second)
+		err := p.client.call(limited, req, &response)
+		cancel()
+		for i, item := range batch {
+			item.stored <- err == nil && i < len(response.Items) && response.Items[i].Code == ""
+		}
+	}
+}

@@ -1,0 +1,242 @@
+package quorate
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+)
+
+const (
+	stepErrorBytesMax = 1024
+	// holdBackTimeout is how long a shutdown holds a step back while others run. They may need its result.
+	holdBackTimeout = 10 * time.Second
+)
+
+// StepOption configures a step.
+type StepOption func(*stepConfig)
+
+type stepConfig struct{ attempts int }
+
+// StepAttempts sets a step's number of attempts, from 1 to 1,000. Default: the job's [MaxAttempts].
+func StepAttempts(n int) StepOption { return func(c *stepConfig) { c.attempts = n } }
+
+// Step runs a function until it succeeds or has used its attempts, with the job's backoff between them. It saves the
+// outcome, and later runs of the job get that outcome without calling the function. The value is always decoded from
+// its JSON. If the worker dies before the save, the function runs again, so make it idempotent; see [StepKey].
+//
+// After the last attempt, Step returns a [*StepError]. Any other error means that the run has ended: return it.
+//
+// The function's context has the values and the deadline of ctx, but only the job cancels it. So if a branch of an
+// errgroup fails, the other branches still reach their outcomes, and every run sees the same ones.
+func Step[T any](ctx context.Context, name string, run func(ctx context.Context) (T, error), options ...StepOption) (value T, err error) {
+	c, err := begin(ctx, "step", name)
+	if err != nil {
+		return value, err
+	}
+	defer c.finish()
+	history := c.history.Load()
+	config := stepConfig{attempts: history.StepAttempts}
+	for _, option := range options {
+		option(&config)
+	}
+	if config.attempts < 1 || config.attempts > 1000 {
+		return value, c.abort(refusef("the step %s must have 1 to 1000 attempts", name))
+	}
+	data, isSaved := history.Steps[name]
+	if !isSaved {
+		data, err = c.execute(ctx, config.attempts, func(ctx context.Context) (any, error) { return run(ctx) }, encodeSaved[T])
+		if err != nil {
+			return value, err
+		}
+	}
+	if value, err = decode[T](data); err != nil {
+		return value, c.abort(fmt.Errorf("the saved value of the step %s has another type: %w", name, err))
+	}
+	return value, nil
+}
+
+// Exec is [Step] for a function without a value.
+func Exec(ctx context.Context, name string, run func(ctx context.Context) error, options ...StepOption) error {
+	_, err := Step(ctx, name, func(ctx context.Context) (any, error) { return nil, run(ctx) }, options...)
+	return err
+}
+
+// StepKey returns an idempotency key for the step that got this context: "ID/RESTARTS/NAME". It is the same in all
+// attempts of the step, and differs after a [Restart]. It panics for any other context.
+func StepKey(ctx context.Context) string {
+	c, _ := ctx.Value(stepKey{}).(*call)
+	if c == nil {
+		panic("quorate: StepKey needs the context that the step's function got")
+	}
+	return fmt.Sprintf("%s/%d/%s", c.job.ID, c.history.Load().Restarts, c.name)
+}
+
+// encodeSaved returns the JSON of a value, if a later run can read it.
+func encodeSaved[T any](value any) (json.RawMessage, error) {
+	data, err := marshal(value)
+	if err == nil {
+		_, err = decode[T](data)
+	}
+	return data, err
+}
+
+// execute makes attempts until the step has an outcome, and saves it.
+func (c *call) execute(
+	ctx context.Context, attempts int, run func(context.Context) (any, error), encode func(any) (json.RawMessage, error),
+) (json.RawMessage, error) {
+	history := c.history.Load()
+	failed := history.Errors[c.name]
+	if failed.Final {
+		return nil, c.fail(&StepError{c.name, failed.Message})
+	}
+	if failed.RetryIn != nil && failed.Attempt < attempts {
+		if err := c.backOff(history.readAt.Add(fromMillis(*failed.RetryIn)), failed.Message); err != nil {
+			return nil, err
+		}
+	}
+	for {
+		if failed.Final || failed.Attempt >= attempts || failed.Attempt > 0 && c.holds(c.isOver) {
+			failed.Final, failed.RetryIn = true, nil
+			if err := c.save(fields{"step": c.name, "error": failed}); err != nil {
+				return nil, err
+			}
+			return nil, c.fail(&StepError{c.name, failed.Message})
+		}
+		if history.ReadOnly {
+			return nil, c.abort(fmt.Errorf("a job in a dead-letter queue can't save the step %s: move it back first", c.name))
+		}
+		if err := c.admit(); err != nil {
+			return nil, err
+		}
+		value, err := c.invoke(ctx, run)
+		if c.holds(func() bool { return c.isMisused }) {
+			return nil, c.check()
+		}
+		if err == nil {
+			data, err := encode(value)
+			if err != nil {
+				return nil, c.abort(refusef("the step %s has run, but its value can't be saved as JSON: %w", c.name, err))
+			}
+			return data, c.save(fields{"step": c.name, "value": data})
+		}
+		// An interrupted step has no outcome, and runs again.
+		if err := c.interruption(); err != nil {
+			return nil, err
+		}
+		if failed, err = c.onError(err, failed, attempts); err != nil {
+			return nil, err
+		}
+	}
+}
+
+func (c *call) invoke(ctx context.Context, run func(context.Context) (any, error)) (value any, err error) {
+	stepCtx, cancel := context.WithCancelCause(context.WithValue(context.WithoutCancel(ctx), stepKey{}, c))
+	defer cancel(nil)
+	// The job's own deadline ends the context below, with the usual error.
+	defer context.AfterFunc(c.ctx, func() {
+		if cause := context.Cause(c.ctx); cause != context.DeadlineExceeded {
+			cancel(cause)
+		}
+	})()
+	for _, parent := range []context.Context{ctx, c.ctx} {
+		if deadline, ok := parent.Deadline(); ok {
+			var stop context.CancelFunc
+			stepCtx, stop = context.WithDeadline(stepCtx, deadline)
+			defer stop()
+		}
+	}
+	defer recoverInto(&err)
+	return run(stepCtx)
+}
+
+// onError handles a failed attempt. Unless the returned error is final, it has waited until the next attempt is due.
+func (c *call) onError(err error, last savedError, attempts int) (savedError, error) {
+	var verdict verdict
+	if found := &verdict; errors.As(err, &found) {
+		verdict = *found
+	}
+	if verdict.snooze {
+		if err := c.backOff(time.Now().Add(*verdict.delay), "snoozed"); err != nil || !c.holds(c.isOver) {
+			return last, err
+		}
+		return last, ErrSuspended
+	}
+	message := cut(c.client.access.mask(err.Error()), stepErrorBytesMax)
+	failed := savedError{Type: "error", Message: message, Attempt: last.Attempt + 1}
+	c.logger().Warn("step failed", "step", c.name, "step_attempt", failed.Attempt, "error", message)
+	if failed.Final = verdict.final || failed.Attempt >= attempts; failed.Final {
+		return failed, nil
+	}
+	delay := time.Second << min(failed.Attempt-1, 6)
+	if verdict.delay != nil {
+		ms := millis(*verdict.delay)
+		delay, failed.RetryIn = *verdict.delay, &ms
+	}
+	var response struct {
+		RetryIn int64 `json:"retry_in_ms"`
+	}
+	var isSaved bool
+	if err := c.inTurn(func() (err error) {
+		isSaved, err = c.write(c.post("save", fields{"step": c.name, "workflow": true, "error": failed}), &response)
+		return err
+	}); err != nil {
+		return failed, err
+	}
+	if isSaved {
+		return failed, c.backOff(time.Now().Add(fromMillis(response.RetryIn)), message)
+	}
+	// A release would lose the count of attempts.
+	for at := time.Now().Add(delay); time.Now().Before(at) && !c.isDraining() && !c.holds(c.isOver) && c.check() == nil; {
+		c.until(min(time.Until(at), retryDelay), nil)
+	}
+	return failed, nil
+}
+
+// backOff waits until a retry is due or the handler has returned. If nothing else works, this or the open wait releases the job.
+func (c *call) backOff(at time.Time, message string) error {
+	next := &retry{at, "the step " + c.name + ": " + message}
+	c.update(func() { c.retries = append(c.retries, next) })
+	defer c.update(func() { c.retries = slices.DeleteFunc(c.retries, func(other *retry) bool { return other == next }) })
+	defer c.idle()()
+	isAlone := func() bool { return c.isIdle() && c.openWait == nil }
+	for time.Now().Before(at) && !c.holds(c.isOver) {
+		wasAlone := c.holds(isAlone)
+		if err := c.inTurn(func() error {
+			if mayRelease, err := c.mayRelease(); !mayRelease || !c.holds(isAlone) {
+				return err
+			}
+			return c.release()
+		}); err != nil {
+			return err
+		}
+		c.until(min(time.Until(at), retryDelay), func() bool { return isAlone() != wasAlone })
+	}
+	return nil
+}
+
+// admit returns when the step may start, because no release is under way. At a shutdown, it releases the job instead.
+func (c *call) admit() error {
+	if c.isDraining() {
+		c.update(func() { c.heldBack++ })
+		resume, deadline := c.idle(), time.Now().Add(holdBackTimeout)
+		var err error
+		for hasUnsaved := false; err == nil && !hasUnsaved && time.Now().Before(deadline) && !c.holds(c.isOver); {
+			c.until(time.Until(deadline), c.isIdle)
+			err = c.inTurn(func() error {
+				mayRelease, err := c.mayRelease()
+				if hasUnsaved = c.hasUnsaved(); !mayRelease {
+					return err
+				}
+				return c.release()
+			})
+		}
+		resume()
+		c.update(func() { c.heldBack-- })
+		return cmp.Or(err, c.inTurn(c.check))
+	}
+	return c.inTurn(c.check)
+}

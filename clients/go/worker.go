@@ -1,0 +1,120 @@
+package quorate
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+// WorkerConfig configures a [Worker]. The zero value is valid.
+type WorkerConfig struct {
+	// Concurrency is the number of handlers that run at once. Default: 1.
+	Concurrency int
+	// Queues lists the queues to claim from, in strict order. By default, the queues of the tasks take turns.
+	Queues []string
+	// Name identifies the worker in `queue workers`, and must be unique. Default: the host's name and a random suffix.
+	Name string
+	// Lease overrides the [Lease] of the jobs that this worker claims.
+	Lease time.Duration
+	// DrainTimeout is how long handlers may continue after the context of Run has ended. Default: 30 seconds.
+	DrainTimeout time.Duration
+	// Logger receives the worker's messages, and those of [JobInfo.Logger]. Default: [slog.Default].
+	Logger *slog.Logger
+	// Logs also sends the messages of [JobInfo.Logger] to the cluster, for `queue logs` and the dashboard.
+	Logs bool
+	// Middleware wraps every run of a handler. The first one is outermost.
+	Middleware []Middleware
+}
+
+// Middleware runs around a handler, for tracing or metrics. It must call next, with a context derived from ctx.
+type Middleware func(ctx context.Context, job *JobInfo, next func(context.Context) error) error
+
+// Worker claims jobs, runs their handlers and keeps their leases. Register handlers with [Task.Handle].
+type Worker struct {
+	client *Client
+	config WorkerConfig
+
+	mu       sync.Mutex
+	handlers map[string]handler
+	queues   []string
+}
+
+// A handler decodes a job's arguments and runs the user's function.
+type handler func(ctx context.Context, job *JobInfo) (any, error)
+
+// Job is what a handler gets.
+type Job[A any] struct {
+	*JobInfo
+	Args A
+}
+
+// NewWorker returns a worker without handlers.
+func NewWorker(client *Client, config WorkerConfig) *Worker {
+	return &Worker{client: client, config: config, handlers: map[string]handler{}}
+}
+
+// Handle registers the function that runs the task's jobs. Call it before [Worker.Run]. It panics if the task
+// already has a handler, or if its name or options are invalid.
+//
+// The function's context ends when it must stop; [context.Cause] says why. An error or a panic fails the attempt, as
+// do arguments of another type. A result over 256 KiB of JSON fails the job.
+func (t Task[A, R]) Handle(w *Worker, handle func(ctx context.Context, job *Job[A]) (R, error)) {
+	spec := t.spec(nil)
+	if err := spec.validate(); err != nil {
+		panic(err)
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.handlers[t.name] != nil {
+		panic(fmt.Sprintf("quorate: the task %q already has a handler", t.name))
+	}
+	if !slices.Contains(w.queues, spec.Queue) {
+		w.queues = append(w.queues, spec.Queue)
+	}
+	w.handlers[t.name] = func(ctx context.Context, job *JobInfo) (any, error) {
+		args, err := decode[A](job.Payload)
+		if err != nil {
+			return nil, fmt.Errorf("invalid arguments: %w", err)
+		}
+		return handle(ctx, &Job[A]{job, args})
+	}
+}
+
+// Run works until ctx ends, and then shuts down gracefully: it stops claiming, and lets running handlers finish.
+// Workflows move to other workers at their next step. After the drain timeout, it cancels the remaining handlers, and
+// requeues their jobs without using an attempt. It returns once all handlers have, and leaves no goroutine behind.
+//
+// Run outlasts outages. It returns an error only if the configuration is invalid or the servers reject its claims, for
+// example because the access token was revoked. Handlers get the values of ctx. For signals, use [os/signal.NotifyContext].
+func (w *Worker) Run(ctx context.Context) error {
+	config := w.config
+	config.Concurrency, config.DrainTimeout = cmp.Or(config.Concurrency, 1), cmp.Or(config.DrainTimeout, 30*time.Second)
+	config.Name, config.Logger = cmp.Or(config.Name, defaultWorkerName()), cmp.Or(config.Logger, slog.Default())
+	w.mu.Lock()
+	handlers, queues := maps.Clone(w.handlers), slices.Clone(w.queues)
+	w.mu.Unlock()
+	switch {
+	case len(handlers) == 0:
+		return errors.New("quorate: the worker has no handlers: call Task.Handle before Run")
+	case config.Concurrency < 0:
+		return errors.New("quorate: WorkerConfig.Concurrency must be positive")
+	}
+	client := w.client.withOwnConnections()
+	defer client.Close()
+	return newPool(client, config, handlers, queues).run(ctx)
+}
+
+func defaultWorkerName() string {
+	host, _ := os.Hostname()
+	host = regexp.MustCompile(`[^\w.-]`).ReplaceAllString(cmp.Or(host, "worker"), "-")
+	return fmt.Sprintf("%.64s-%d-%s", host, os.Getpid(), strings.ToLower(newID()[20:]))
+}
