@@ -1,16 +1,12 @@
 """The client against a real server."""
 
 import asyncio
-import os
-import signal
-import subprocess
-import sys
 import threading
 import time
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from servers import Server, until, wait_until_stopping
+from servers import Server, until
 
 import quorate
 
@@ -175,31 +171,6 @@ def test_a_bad_job_spoils_no_other(server):
 
 # Situation: a program gets SIGTERM while it works on a job. Claim: it finishes that one, takes no other, and ends.
 @pytest.mark.usefixtures("capfd")
-def test_sigterm_drains(server, client, tmp_path):
-    program = tmp_path / "worker.py"
-    program.write_text(
-        "import logging, sys, quorate\n"
-        "logging.basicConfig(level=logging.INFO)\n"
-        "@quorate.worker('drains')\n"
-        "def work(job):\n"
-        "    job.progress('begun')\n"
-        "    sys.stdin.read()\n"
-        "    return 'done'\n"
-        "work.run()\n"
-    )
-    jobs = [client.add(1, queue="drains")]
-    environment = {**os.environ, "QUEUE_ADDR": server.address}
-    with subprocess.Popen([sys.executable, program], env=environment, stdin=subprocess.PIPE) as process:
-        until(lambda: client.get(jobs[0].id).progress == "begun")
-        # Only now: after a stall the first job is requeued, and this one could begin in its place.
-        jobs.append(client.add(2, queue="drains"))
-        process.send_signal(signal.SIGTERM)
-        wait_until_stopping()
-        process.stdin.close()
-        assert process.wait(20) == 0
-    assert [client.get(job.id).state for job in jobs] == ["completed", "pending"]
-
-
 # Situation: the only server dies while jobs are added, and comes back. Claim: no call fails.
 def test_a_restart_is_a_slow_call(tmp_path):
     with Server(tmp_path) as server, quorate.Client(server.address, access_token=server.token) as client:

@@ -3,6 +3,7 @@
 import asyncio
 import hashlib
 import json
+from pathlib import Path
 
 import pytest
 from servers import AUTHORITY, ScriptedHandler, ScriptedServer
@@ -20,20 +21,10 @@ def queue(request, client):
     client.cancel_all(queue=name)
 
 
-# The texts are those that the TypeScript client hashes.
-@pytest.mark.parametrize(
-    ("payload", "text"),
-    [
-        ({"b": {"c": None}, "a": (1, "é")}, '{"a":[1,"é"],"b":{"c":null}}'),
-        (None, "null"),
-        ({9: True, 10: False, "a": 0}, '{"10":false,"9":true,"a":0}'),
-        ({"😀": 1, "\uffff": '\n"\x01'}, '{"\uffff":"\\n\\"\\u0001","😀":1}'),
-        ([1.0, -0.0, 0.5, 1e-5, 1.5e-10], "[1,0,0.5,1e-05,1.5e-10]"),
-        ([1e16, 1.2345678901234567e20, 1e21], "[10000000000000000,123456789012345670000,1e+21]"),
-    ],
-)
-def test_the_key_of_a_payload(payload, text):
-    assert key_of(payload) == hashlib.sha256(text.encode()).hexdigest()[:32]
+def test_keys_match_the_shared_vectors():
+    for vector in json.loads((Path(__file__).parents[2] / "conformance/vectors.json").read_text())["unique_keys"]:
+        assert key_of(json.loads(vector["payload"])) == vector["key"]
+    assert key_of({9: (1,), 10: None}) == key_of({"10": None, "9": [1]})
 
 
 @pytest.mark.parametrize(

@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
+import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { after, before, test } from "node:test";
 
@@ -80,10 +81,9 @@ test("a merged add returns the other job, as each mode says", async () => {
 test("`unique: true` makes the same keys as Python", async () => {
   const keys = [
     [{ b: { c: null, left: undefined }, a: [1, "é"] }, "01c3d8c167a1d353c21737cbd02a86a3"],
-    [{ 9: 1, 10: 2, "": 3, 1: 4, a: 5, B: 6 }, "aa410424c64920e512e590849c1d18bf"],
     [{ "😀": 1, "\uff21": 2, "😁": 3, ["__proto__"]: 4 }, "28ef6dba9189a84f6e4a5ea7e5747e22"],
-    [[0.5, 0.0001, 0.00001, -1.5e-7, 1e-10, 1e21, 123456789012, '\n\u0001\u007f\u2028"/'], "dde18d659fc716ba891142fe264340ff"],
     [undefined, "74234e98afe7498fb5daf1f36ac2d78a"],
+    ...JSON.parse(readFileSync(new URL("../../conformance/vectors.json", import.meta.url))).unique_keys.map(({ payload, key }) => [JSON.parse(payload), key]),
   ];
   const task = new App().task("keys", (input) => input, { queue: "keys", unique: true });
   for (const [input, key] of keys) assert.equal(await keyOf(await task.add(input)), key);

@@ -26,7 +26,6 @@ app.around(async (job, next) => {
 
 before(async () => {
   server = await startClosedServer();
-  await app.client.add({ to: "x" }, { id: "unknown", queue: "mail", type: "another" });
   worker = app.worker({ concurrency: 2 });
   working = worker.run();
 });
@@ -51,10 +50,6 @@ test("hooks run around each job, and hear what it throws", async () => {
   trace = "00-b";
   await assert.rejects((await convert.add({ image: "broken" })).result(), JobEnded);
   assert.deepEqual(seen.slice(-2), ["convert in 00-b", "no image"]);
-});
-
-test("a job of another type is left to others", async () => {
-  assert.equal((await app.client.get("unknown")).state, "pending");
 });
 
 test("a task with `cron` has a schedule", async () => {

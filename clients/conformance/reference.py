@@ -1,0 +1,223 @@
+"""A small worker with all duties of docs/worker-protocol.md. `reference.py N` omits duty N, to show that its case fails."""
+
+import base64
+import hashlib
+import http.client
+import json
+import os
+import signal
+import ssl
+import sys
+import threading
+import time
+import uuid
+from contextlib import closing, suppress
+from typing import Any
+from urllib.parse import urlsplit
+
+NAME, TOKEN = f"reference-{os.getpid()}", os.environ.get("QUEUE_ACCESS_TOKEN", "")
+TASKS = ["echo", "sleep", "fail", "big", "steps", "other"]
+servers = [urlsplit(it).netloc for it in os.environ["QUEUE_ADDR"].split(",")]
+running: dict[int, "Attempt"] = {}
+stopping = threading.Event()
+
+
+def duty(number: int) -> bool:
+    """Return whether this worker does a duty."""
+    return sys.argv[1:] != [str(number)]
+
+
+def say(*words: str) -> None:
+    """Print a line for the suite."""
+    os.write(1, f"{' '.join(words)}\n".encode())
+
+
+def connect(server: str, timeout: float) -> http.client.HTTPConnection:
+    """Return a connection. With a pin, it trusts only the pinned CA."""
+    if not TOKEN.startswith("q1_"):
+        return http.client.HTTPConnection(server, timeout=timeout)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    connection = http.client.HTTPSConnection(server, timeout=timeout, context=context)
+    if duty(16):
+        with closing(connection):
+            connection.request("GET", "/ca")
+            authority = ssl.PEM_cert_to_DER_cert(connection.getresponse().read().decode())
+        pin = base64.b32encode(hashlib.sha256(authority).digest()).decode().rstrip("=").lower()
+        if pin != TOKEN.split("_")[1]:
+            raise ConnectionError("the server has another CA")
+        http.client.HTTPConnection.connect(connection)
+        verifying = ssl.create_default_context(cadata=authority)
+        connection.sock = verifying.wrap_socket(connection.sock, server_hostname=f"{pin}.quorate.internal")
+    return connection
+
+
+def call(path: str, body: dict[str, Any] | None = None) -> Any:
+    """Send one request. Return its response, or a retryable error if there is none."""
+    server, response = servers[0], {"code": "no_response", "retryable": True}
+    timeout = 2 + (body or {}).get("wait_ms", 0) / 1000
+    with suppress(OSError, ValueError, http.client.HTTPException), closing(connect(server, timeout)) as connection:
+        headers = {"Authorization": f"Bearer {TOKEN}"} if TOKEN else {}
+        connection.request("GET" if body is None else "POST", f"/work/{path}", json.dumps(body) if body else None, headers)
+        response = json.load(connection.getresponse())
+    if not duty(11) and "from_a_later_release" in response:
+        os._exit(1)
+    if response.get("retryable"):
+        if duty(12) and servers[0] == server:
+            servers[:] = [*servers[1:], server]
+        time.sleep(0.1)
+    return response
+
+
+class EndedError(Exception):
+    """The job is lost or released, so there is nothing to report."""
+
+
+class StepError(Exception):
+    """A step's final error. The arguments are the message and the step's name."""
+
+
+class Attempt:
+    """A claimed job."""
+
+    def __init__(self, job: Any) -> None:
+        self.job, self.id, self.lost = job, job["work_id"], threading.Event()
+        self.lease = {"work_id": self.id, "token": job["token"]}
+        self.ends_at = time.monotonic() + job["lease_expires_in_ms"] / 1000
+        self.due_at = time.monotonic() + job["lease_ms"] / 3000
+
+    def post(self, verb: str, *, repeats: bool = True, **fields: object) -> Any:
+        """Repeat a call until a server accepts or rejects it, or the job is lost."""
+        while (response := call(verb, self.lease | fields)).get("retryable") and repeats and not self.lost.is_set():
+            pass
+        return response
+
+    def run(self) -> None:
+        """Run the job, and report its outcome."""
+        try:
+            response = self.post("complete", result=self.handle(self.job["payload"]), repeats=duty(7))
+            if response.get("code") == "payload_too_large" and duty(9):
+                self.post("fail", error=response["error"], retry=False)
+        except EndedError:
+            pass
+        except StepError as error:
+            self.post("fail", error=error.args[0], retry=False, forget=error.args[1:] * duty(21))
+        except Exception as error:
+            if duty(2):
+                self.post("fail", error=str(error).replace(TOKEN, "***") if TOKEN and duty(17) else str(error))
+        finally:
+            del running[self.job["token"]]
+
+    def handle(self, payload: Any) -> Any:
+        """Return the job's result."""
+        if duty(10) and any(isinstance(it, dict) and list(it) == ["$result"] for it in payload.values()):
+            raise StepError("this worker doesn't resolve $result")
+        say("start", self.id)
+        try:
+            match self.job["work_type"]:
+                case "echo":
+                    return payload["value"]
+                case "big":
+                    return "x" * payload["bytes"]
+                case "steps":
+                    return self.steps(payload)
+                case "sleep" | "other" if self.lost.wait(payload["seconds"]):
+                    raise EndedError
+                case "sleep" | "other":
+                    return None
+            raise RuntimeError(payload.get("message", "unknown task"))
+        finally:
+            say("stop", self.id)
+
+    def steps(self, payload: Any) -> Any:
+        """Run the workflow."""
+        saved = call(f"saved/{self.id}?token={self.job['token']}&workflow=true")
+
+        def step(name: str, *, fails: bool = False) -> None:
+            if name in saved["steps"] and duty(18):
+                return
+            if name in saved["errors"]:
+                raise StepError(saved["errors"][name]["message"], name)
+            if saved.get("read_only") and duty(22):
+                raise RuntimeError("the job is a dead letter")
+            say("step", self.id, name)
+            error = {"error": {"type": "Error", "message": "on purpose", "attempt": 1, "final": True}} if fails else {}
+            if duty(20) or not fails:
+                response = self.post("save", step=name, workflow=True, value=None, repeats=duty(23), **error)
+                if "code" in response and duty(23):
+                    raise RuntimeError(response["code"])
+            if fails:
+                raise StepError("on purpose", name)
+
+        step("first")
+        try:
+            step("second", fails=payload.get("fails", False))
+        except StepError:
+            if not payload.get("undoes"):
+                raise
+            step("undo")
+        response = self.post("wait", name="go", workflow=True)
+        if response.get("status") != "signalled" and duty(19):
+            raise EndedError
+        step("last")
+        return response.get("value")
+
+
+def beat(attempts: list[Attempt], wait_ms: int = 0) -> None:
+    """Send a heartbeat, and apply its response."""
+    asked_at = time.monotonic()
+    response = call("heartbeat", {"node_id": NAME, "items": [it.lease for it in attempts], "wait_ms": wait_ms})
+    for item in response.get("items", []) + response.get("lost", []):
+        if attempt := running.get(item["token"]):
+            if item["status"] == "extended":
+                attempt.ends_at = asked_at + item["lease_expires_in_ms"] / 1000
+            elif duty(4):
+                attempt.lost.set()
+
+
+def keep_leases() -> None:
+    """Renew the leases that are due, and stop the jobs whose leases have run out."""
+    while True:
+        for attempt in list(running.values()):
+            if time.monotonic() > attempt.ends_at and duty(5):
+                attempt.lost.set()
+            elif time.monotonic() > attempt.due_at and duty(3):
+                attempt.due_at = time.monotonic() + attempt.job["lease_ms"] / 3000
+                threading.Thread(target=beat, args=[[attempt]], daemon=True).start()
+        time.sleep(0.05)
+
+
+def listen() -> None:
+    """Keep a waiting heartbeat open."""
+    while duty(13):
+        beat([], 20_000)
+
+
+def main() -> None:
+    """Work until SIGTERM."""
+    if duty(14):
+        signal.signal(signal.SIGTERM, lambda *_: stopping.set())
+    for loop in keep_leases, listen:
+        threading.Thread(target=loop, daemon=True).start()
+    queues, request_id = ["first", "second"], uuid.uuid4().hex
+    while not stopping.is_set():
+        if len(running) >= 2:
+            time.sleep(0.01)
+            continue
+        claim = {"node_id": NAME, "queues": queues, "work_types": TASKS * duty(1), "wait_ms": 2000, "request_id": request_id}
+        response = call("claim", claim)
+        if "code" in response and not (response["retryable"] and duty(8)):
+            sys.exit(response["code"])
+        if "code" not in response or not duty(6):
+            request_id, queues = uuid.uuid4().hex, queues[::-1] if duty(15) else queues
+        if (job := response.get("work")) and not job.get("lost"):
+            attempt = Attempt(job)
+            if stopping.is_set():
+                attempt.post("release", unstarted=True)
+            else:
+                running[job["token"]] = attempt
+                threading.Thread(target=attempt.run).start()
+
+
+if __name__ == "__main__":
+    main()

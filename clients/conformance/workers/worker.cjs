@@ -1,0 +1,43 @@
+// The tasks of the conformance suite, with the TypeScript client. Build the client first.
+
+const { setTimeout: sleep } = require("node:timers/promises");
+
+const { App, StepFailed } = require("../../typescript/dist/cjs/index.js");
+
+const app = new App();
+
+function task(name, work, options = {}) {
+  const running = async (input, job) => {
+    console.log("start", job.id);
+    try {
+      return await work(input, job);
+    } finally {
+      console.log("stop", job.id);
+    }
+  };
+  app.task(name, running, { queue: "first", ...options });
+}
+
+const nap = ({ seconds }, job) => sleep(seconds * 1000, undefined, { signal: job.signal });
+
+task("echo", ({ value }) => value);
+task("sleep", nap);
+task("other", nap, { queue: "second" });
+task("fail", ({ message }) => { throw new Error(message); });
+task("big", ({ bytes }) => "x".repeat(bytes));
+task("steps", async ({ fails, undoes }, job) => {
+  const step = (name) => job.step(name, () => {
+    console.log("step", job.id, name);
+    if (name === "second" && fails) throw new Error("on purpose");
+  }, { maxAttempts: 1 });
+  await step("first");
+  await step("second").catch((error) => {
+    if (!(undoes && error instanceof StepFailed)) throw error;
+    return step("undo");
+  });
+  const signal = await job.waitFor("go");
+  await step("last");
+  return signal;
+}, { workflow: true });
+
+void app.run({ concurrency: 2 });
