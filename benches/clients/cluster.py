@@ -24,7 +24,7 @@ from typing import Any, NamedTuple, Self
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 #: How each kind of client runs `worker.*`: see there for the arguments.
-CLIENTS = ("python", "python-async", "typescript", "rust")
+CLIENTS = ("python", "python-async", "typescript", "rust", "go")
 VOTERS = (1, 2, 3)
 #: Voter 1 serves at the next port, and listens to its peers at the one a hundred further on.
 PORT = int(os.environ.get("BENCH_PORT", "21500"))
@@ -57,6 +57,14 @@ def built_typescript(client: Path) -> Path:
     return module
 
 
+@functools.cache
+def built_go() -> str:
+    """Build `worker.go`, and return the program."""
+    program = ROOT / "target" / "clients" / "go-worker"
+    subprocess.run(["go", "build", "-o", program, HERE / "worker.go"], cwd=ROOT / "clients" / "go", check=True)
+    return str(program)
+
+
 def below(process: int) -> list[int]:
     """Return the ids of all processes below one."""
     children: list[int] = []
@@ -73,6 +81,8 @@ def command(client: str) -> list[str]:
         return [sys.executable, str(HERE / "worker.py"), "async" if client.endswith("async") else "sync"]
     if client == "typescript":
         return ["node", str(HERE / "worker.mjs"), str(built_typescript(ROOT / "clients" / "typescript"))]
+    if client == "go":
+        return [built_go()]
     return [built("--example", "client-worker", variable="RUST_WORKER_BIN")]
 
 
@@ -105,6 +115,11 @@ class Cluster:
         self.authority, self.token = self.folder / "ca.pem", ""
         self._environment = dict(os.environ, QUEUE_ADDR=self.address)
         self._is_closed = is_closed
+
+    @property
+    def variables(self) -> dict[str, str]:
+        """The environment of a client."""
+        return {"QUEUE_ADDR": self.address} | ({"QUEUE_ACCESS_TOKEN": self.token} if self.token else {})
 
     def _operate(self, *words: str) -> str:
         return subprocess.check_output([self._program, *words], env=self._environment, text=True, timeout=60)

@@ -1,5 +1,5 @@
-//! A program with the Rust client: ROLE …, with the roles, arguments and lines of `worker.py`. The role `wait` measures as
-//! `throughput` does for the other clients.
+//! A program with the Rust client: ROLE …, with the roles, arguments and lines of `worker.py`. The roles `wait` and `load`
+//! measure as `throughput` does for the other clients.
 
 #![expect(clippy::print_stdout, reason = "its output is what the scripts read")]
 
@@ -11,7 +11,7 @@ use std::{
 
 use quorate_client::{
     Claimed, Client, Coalescing, Failure, Worker,
-    wire::{AddRequest, ClaimRequest},
+    wire::{AddBatchRequest, AddRequest, ClaimRequest},
 };
 use tokio::{
     signal::unix::{SignalKind, signal},
@@ -86,6 +86,40 @@ async fn wait(client: Client, queue: &str, lasts: Duration) -> Result<(), Box<dy
     Ok(())
 }
 
+/// Prints how many empty jobs per second a worker runs in its first second.
+async fn load(client: Client) -> Result<(), Box<dyn Error>> {
+    const JOBS: usize = 30_000;
+    for (what, concurrency) in [("1 place", 1), ("64 places", 64)] {
+        let queue = format!("work-{concurrency}");
+        let job = AddRequest { queue: Some(queue.parse()?), ..AddRequest::new(&"x".repeat(128))? };
+        for _ in 0..JOBS / 1000 {
+            let items = vec![job.clone(); 1000];
+            client.add_batch(AddBatchRequest { items, atomic: true, request_id: None }).await?;
+        }
+        let count = watch::Sender::new(0_u32);
+        let (counted, mut seen) = (count.clone(), count.subscribe());
+        let work = move |_| {
+            counted.send_modify(|count| *count += 1);
+            async { Ok::<_, Failure>(()) }
+        };
+        let measure = async {
+            _ = seen.changed().await;
+            let begun = Instant::now();
+            while begun.elapsed() < Duration::from_secs(1) && (*count.borrow() as usize) < JOBS {
+                sleep(Duration::from_millis(5)).await;
+            }
+            println!(
+                "[\"work, {what}\", {}]",
+                f64::from(*count.borrow()) / begun.elapsed().as_secs_f64()
+            );
+        };
+        let claim =
+            ClaimRequest { queues: vec![queue.parse()?], ..ClaimRequest::new("rust".parse()?) };
+        Worker::new(&client, claim).concurrency(concurrency).run_until(work, measure).await?;
+    }
+    Ok(())
+}
+
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     tracing_subscriber::fmt()
@@ -94,6 +128,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .with_ansi(false)
         .init();
     let arguments: Vec<String> = env::args().skip(1).collect();
+    if arguments == ["load"] {
+        return load(Client::from_env()?).await;
+    }
     let [role, queue, number, lease @ ..] = arguments.as_slice() else {
         return Err(
             "worker add|wait QUEUE SECONDS, or worker work QUEUE CONCURRENCY [LEASE]".into()

@@ -1,22 +1,37 @@
 """Starts and stops the server and the workers."""
 
 import asyncio
+import atexit
+import functools
 import json
 import os
 import random
 import re
+import shutil
 import signal
 import socket
 import subprocess
 import sys
+import tempfile
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 HOST = "127.0.0.1"
-CLIENTS = ["python", "asyncio", "typescript", "shell"]
+CLIENTS = ["python", "asyncio", "typescript", "shell", "go", "rust"]
 _INTERPRETERS = Path(__file__).resolve().parent / "interpreters"
+
+
+@functools.cache
+def _built_go() -> Path:
+    """Build the Go interpreter."""
+    program = Path(tempfile.mkdtemp(prefix="replay-go-")) / "worker"
+    atexit.register(shutil.rmtree, program.parent)
+    subprocess.run(
+        ["go", "build", "-race", "-o", program, _INTERPRETERS / "worker.go"], cwd=_INTERPRETERS.parents[1] / "go", check=True
+    )
+    return program
 
 
 def listener() -> socket.socket:
@@ -116,8 +131,13 @@ class Client:
     is_workflow: bool = True
 
     @property
+    def is_compiled(self) -> bool:
+        """Whether its interpreter is a program of its own. These clients are newer than release 0.5's steps."""
+        return self.name in ("go", "rust")
+
+    @property
     def is_ordered(self) -> bool:
-        """Whether it replays in order. Threads and scripts replay by name."""
+        """Whether it replays in order. The others replay by name."""
         return self.name in ("asyncio", "typescript")
 
     def start(self, folder: Path, slots: int, **env: str) -> Process:
@@ -129,9 +149,11 @@ class Client:
             env["PATH"] = f"{folder}:{os.environ['PATH']}"
             flags = ["--slots", slots, "--no-gossip", *["--workflow"] * self.is_workflow]
             command = [self.binary, "worker", folder.name, *flags, "--", "bash", _INTERPRETERS / "worker.sh"]
+        elif self.is_compiled:
+            command = [_built_go() if self.name == "go" else self.binary.parent / "examples/replay-worker", *command]
         elif self.name == "typescript":
             command = ["node", _INTERPRETERS / "worker.cjs", self.folder / "typescript/dist/cjs/index.js", *command]
         else:
             env["PYTHONPATH"] = str(self.folder / "python/src")
             command = [sys.executable, _INTERPRETERS / "worker.py", "async" if self.is_ordered else "sync", *command]
-        return Process(command, folder / "worker.log", WORKFLOW="1" * self.is_workflow, **env)
+        return Process(command, folder / "worker.log", WORKFLOW="1" * self.is_workflow, GORACE="halt_on_error=1", **env)

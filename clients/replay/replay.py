@@ -1,6 +1,7 @@
 """The replay property test: generated workflows run on the real clients, and are interrupted at their requests.
 
-Build `queue` and the TypeScript client first. A seed fixes the program, its steps' outcomes and the fault, but not the timing.
+Build `queue`, Cargo's examples and the TypeScript client first, and put Go on the PATH.
+A seed fixes the program, its steps' outcomes and the fault, but not the timing.
 """
 
 import argparse
@@ -184,6 +185,8 @@ async def _main() -> bool:
         parser.error(f"{options.test} requires --released")
     test = _Test(options, folder := Path(tempfile.mkdtemp(prefix="replay-")))
     clients = [Client(name, options.clients, options.queue_bin) for name in CLIENTS if options.client in (None, name)]
+    if options.test in ("control", "compare", "upgrade"):
+        clients = [it for it in clients if not it.is_compiled]
     if has_passed := all(await asyncio.gather(*(tests[options.test](test, it) for it in clients))):
         shutil.rmtree(folder, ignore_errors=True)
     return has_passed
