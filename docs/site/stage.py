@@ -16,7 +16,7 @@ ROOT = HERE.parents[1]
 #: These files are served unchanged.
 ASSETS = (".png", ".svg", ".json")
 #: The search covers the manual, without design notes and sources.
-SEARCHED = re.compile(r"(docs/[\w-]+|(packaging/|clients/(python|typescript|rust)/|examples/(\w+/)?)README)\.md")
+SEARCHED = re.compile(r"(docs/[\w-]+|(packaging/|clients/(python|typescript|rust|go)/|examples/(\w+/)?)README)\.md")
 CODE_OR_LINK = re.compile(r"`[^`]*`|(?<=\]\()(?!\w+:)(?P<path>[^)#\s]+)")
 LIST_ITEM = re.compile(r" *([-*]|\d{1,2}\.) +")
 
