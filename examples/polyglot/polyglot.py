@@ -1,4 +1,4 @@
-"""A workflow whose children run in Go and Rust."""
+"""A workflow whose children run in Go and Rust: `python polyglot.py PAGE…`."""
 
 import sys
 
