@@ -22,7 +22,7 @@ const (
 )
 
 // errLeaseExpired is a loss that the worker's own clock has found. The handler sees ErrLeaseLost.
-var errLeaseExpired = errors.New("no heartbeat reached a server in time")
+var errLeaseExpired = errors.New("the lease has run out: no server renewed it in time, or the job's timeout was reached")
 
 // JobInfo describes the running attempt of a job.
 type JobInfo struct {
@@ -108,7 +108,8 @@ func newAttempt(p *pool, g *grant) *attempt {
 		a.lose(nil)
 		stopDeadline()
 	}
-	p.leases.hold(g, a.onLost)
+	deadline, _ := ctx.Deadline()
+	p.leases.hold(g, deadline, a.onLost)
 	return a
 }
 
@@ -120,6 +121,8 @@ func (a *attempt) log() *slog.Logger {
 func (a *attempt) onLost(cause error) {
 	if cause == ErrLeaseLost && a.isReleasing.Load() {
 		cause = ErrSuspended
+	} else if context.Cause(a.ctx) == context.DeadlineExceeded && !a.hasReturned.Load() {
+		a.log().Warn("the job's timeout was reached, but its handler is still running")
 	} else if a.held.Err() == nil && !a.hasReturned.Load() {
 		a.log().Warn("stopping the handler", "reason", cause)
 	}
@@ -165,9 +168,10 @@ func (a *attempt) run() {
 }
 
 func (a *attempt) handle(handle handler) (result any, err error) {
-	job := a.job
+	job, wasCalled := a.job, false
 	next := func(ctx context.Context) (err error) {
 		defer recoverInto(&err)
+		wasCalled = true
 		if err = a.refuseReferences(); err == nil {
 			result, err = handle(ctx, &job)
 		}
@@ -182,6 +186,9 @@ func (a *attempt) handle(handle handler) (result any, err error) {
 		_ = err.Error() // A nil pointer in the interface panics here instead of in the worker.
 		return nil, err
 	}
+	if !wasCalled {
+		return nil, errors.New("a middleware returned nil without calling the handler")
+	}
 	if result, err = marshal(result); err != nil {
 		return nil, refusef("can't encode the result: %w", err)
 	}
@@ -191,7 +198,9 @@ func (a *attempt) handle(handle handler) (result any, err error) {
 // recoverInto turns a panic into an error with its stack. Defer it directly.
 func recoverInto(err *error) {
 	if value := recover(); value != nil {
-		*err = fmt.Errorf("panic: %v\n\n%s", value, debug.Stack())
+		// The first frames are those of this function.
+		stack := debug.Stack()
+		*err = fmt.Errorf("panic: %v\n%s", value, stack[max(bytes.Index(stack, []byte("\npanic(")), 0):])
 	}
 }
 

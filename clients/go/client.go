@@ -66,6 +66,7 @@ func NewClient(config Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
+	config.AccessToken = "" // Printing the client must not show it.
 	servers, err := parseServers(strings.Join(config.Addrs, ","))
 	if err != nil {
 		return nil, err
@@ -97,7 +98,7 @@ func (c *Client) Close() {
 	}
 }
 
-// Do calls any route of the HTTP API. It encodes body and decodes the response into out, unless they are nil.
+// Do calls any JSON route of the HTTP API. It encodes body and decodes the response into out, unless they are nil.
 // The request may be repeated, and has an Idempotency-Key for that.
 func (c *Client) Do(ctx context.Context, method, path string, body, out any) error {
 	if !strings.HasPrefix(path, "/") {

@@ -1,6 +1,7 @@
 package quorate
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -58,7 +59,7 @@ type StepError struct {
 	Message string
 }
 
-func (e *StepError) Error() string { return e.Step + " failed: " + e.Message }
+func (e *StepError) Error() string { return "the step " + e.Step + " failed: " + e.Message }
 
 // JobError is returned for the result of a job that failed, was cancelled or expired.
 type JobError struct{ Job *JobStatus }
@@ -107,6 +108,9 @@ func verdictOf(err error) verdict {
 	var step *StepError
 	return verdict{final: errors.As(err, &step) || errors.Is(err, ErrWaitTimedOut)}
 }
+
+// describe returns an error's text, which is never empty.
+func describe(err error) string { return cmp.Or(err.Error(), fmt.Sprintf("%T", err)) }
 
 func refusef(format string, args ...any) error { return Refuse(fmt.Errorf(format, args...)) }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -21,6 +22,8 @@ type leaseTable struct {
 	client *Client
 	worker string
 	wake   chan struct{}
+	// isDrained is set after `queue drain`. The servers then give the worker no jobs.
+	isDrained atomic.Bool
 
 	mu     sync.Mutex
 	leases map[int64]*lease
@@ -33,8 +36,10 @@ type lease struct {
 
 	length                time.Duration
 	heldAt, dueAt, endsAt time.Time
-	expiry                *time.Timer
-	lose                  func(cause error)
+	// deadline is when the job's timeout stops its handler, or zero.
+	deadline time.Time
+	expiry   *time.Timer
+	lose     func(cause error)
 }
 
 // interval is the time between renewals. Two of three may fail.
@@ -42,7 +47,11 @@ func (l *lease) interval() time.Duration { return min(l.length/3, renewalInterva
 
 // timeLeft is the time until the lease counts as lost. That is a little early, so the handler can stop in time.
 func (l *lease) timeLeft() time.Duration {
-	return time.Until(l.endsAt) - min(l.length/20, 500*time.Millisecond)
+	early := l.endsAt.Add(-min(l.length/20, 500*time.Millisecond))
+	if !l.deadline.IsZero() && l.deadline.Before(early) {
+		return time.Until(l.endsAt) // The handler is stopped by then, and may still have an outcome to save.
+	}
+	return time.Until(early)
 }
 
 func newLeaseTable(client *Client, worker string) *leaseTable {
@@ -50,10 +59,10 @@ func newLeaseTable(client *Client, worker string) *leaseTable {
 }
 
 // hold renews a lease until drop. If the lease is lost first, it calls lose.
-func (t *leaseTable) hold(g *grant, lose func(cause error)) {
+func (t *leaseTable) hold(g *grant, deadline time.Time, lose func(cause error)) {
 	now := time.Now()
 	l := &lease{ID: g.ID, Token: g.Token, length: fromMillis(g.Lease), heldAt: now, endsAt: now.Add(fromMillis(g.LeaseLeft)), lose: lose}
-	l.dueAt = now.Add(min(fromMillis(g.LeaseLeft)/3, firstRenewalMax))
+	l.deadline, l.dueAt = deadline, now.Add(min(fromMillis(g.LeaseLeft)/3, firstRenewalMax))
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	l.expiry = time.AfterFunc(l.timeLeft(), func() { t.end(l.Token, errLeaseExpired) })
@@ -177,13 +186,17 @@ func (t *leaseTable) beat(ctx context.Context, leases []*lease, wait time.Durati
 		Status string
 		Left   int64 `json:"lease_expires_in_ms"`
 	}
-	var response struct{ Items, Lost []status }
+	var response struct {
+		Items, Lost []status
+		Drain       bool
+	}
 	req := post("/work/heartbeat", fields{"node_id": t.worker, "items": leases, "wait_ms": wait.Milliseconds()})
 	req.wait = wait
 	askedAt := time.Now()
 	if err := t.client.call(ctx, req, &response); err != nil {
 		return false, err
 	}
+	t.isDrained.Store(response.Drain)
 	for _, item := range slices.Concat(response.Items, response.Lost) {
 		switch item.Status {
 		case "extended":

@@ -18,9 +18,10 @@ const (
 	// exitTimeout limits each of a stopping worker's last calls.
 	exitTimeout = 3 * time.Second
 	// rotationTimeout is how long a worker with a rejected token waits for a new one in its file.
-	rotationTimeout  = 3 * time.Second
-	announceInterval = 10 * time.Minute
-	claimTypesMax    = 100
+	rotationTimeout    = 3 * time.Second
+	outageWarningAfter = 3 * time.Second
+	announceInterval   = 10 * time.Minute
+	claimTypesMax      = 100
 )
 
 // A pool is one call of Worker.Run. It claims a job for each free slot, and starts a goroutine for each job.
@@ -159,7 +160,7 @@ func (p *pool) claim(claim fields, wasAccepted bool) ([]*grant, error) {
 	var response struct{ Items []*grant }
 	var rejectedAt, warnedAt time.Time
 	req := post("/work/claim_batch", claim)
-	req.wait = longPoll
+	req.wait, req.retryFor = longPoll, outageWarningAfter
 	for p.claiming.Err() == nil {
 		err := p.client.call(p.claiming, req, &response)
 		if err == nil {

@@ -32,7 +32,7 @@ func (a *attempt) report(result any, err error, unstarted fields) {
 		a.complete(result.(json.RawMessage))
 	case verdict.snooze:
 		_ = a.settle("release", fields{"delay_ms": millis(*verdict.delay)}, nil)
-	case context.Cause(a.ctx) == ErrShutdown && !verdict.final:
+	case context.Cause(a.ctx) == ErrShutdown && !verdict.final && a.job.MaxAttempts > 1:
 		_ = a.settle("release", fields{"reason": reasonStopping}, nil)
 	default:
 		a.fail(err, verdict)
@@ -55,9 +55,11 @@ func (a *attempt) complete(result json.RawMessage) {
 }
 
 func (a *attempt) fail(err error, verdict verdict) {
-	message := err.Error()
+	message := describe(err)
 	if errors.Is(a.ctx.Err(), context.DeadlineExceeded) {
 		message = "the job's timeout was reached: " + message
+	} else if context.Cause(a.ctx) == ErrShutdown {
+		message = reasonStopping + ": " + message
 	}
 	message = cut(a.client.access.mask(message), errorBytesMax)
 	body := fields{"error": message, "retry": !verdict.final}

@@ -3,6 +3,7 @@ package quorate
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"math"
 	"slices"
@@ -44,6 +45,8 @@ type run struct {
 	hasCheckpoint     bool
 	// hasEnded means that the handler has returned or restarts. Its waits and backoffs are then abandoned.
 	hasEnded bool
+	// restart has the state with which the job restarts once the handler has returned.
+	restart json.RawMessage
 	// err has ended the run.
 	err error
 }
@@ -62,6 +65,8 @@ type call struct {
 type retry struct {
 	at     time.Time
 	reason string
+	// isSnooze means that the time isn't saved, so the job must not resume earlier.
+	isSnooze bool
 }
 
 type stepKey struct{}
@@ -86,6 +91,9 @@ func enter(ctx context.Context, what string) (*run, error) {
 	if step, _ := ctx.Value(stepKey{}).(*call); step != nil && step.run == r {
 		r.update(func() { step.isMisused = true })
 		return nil, r.abort(refusef("%s is inside the step %s, which a replay skips: move it into the handler", what, step.name))
+	}
+	if isInsideStep() {
+		return nil, r.abort(refusef("%s is inside a step, which a replay skips: move it into the handler", what))
 	}
 	return r, r.check()
 }
@@ -230,23 +238,21 @@ func (r *run) check() error {
 }
 
 // isDraining reports whether the job should move to another worker at its next call.
-func (r *run) isDraining() bool { return r.pool.claiming.Err() != nil && r.job.MaxAttempts > 1 }
-
-// endCalls waits for the steps that still run in other goroutines.
-func (r *run) endCalls() {
-	r.update(func() { r.hasEnded = true })
-	if !r.holds(func() bool { return r.pending == 0 }) {
-		r.await(nil, func() bool { return r.pending == 0 })
-	}
+func (r *run) isDraining() bool {
+	return (r.pool.claiming.Err() != nil || r.pool.leases.isDrained.Load()) && r.job.MaxAttempts > 1
 }
 
 // end lets all steps finish and save. It returns the attempt's error: whatever has ended the run, or else the handler's.
 func (r *run) end(err error) error {
-	r.endCalls()
+	r.update(func() { r.hasEnded = true })
 	if !r.holds(func() bool { return r.isUsed }) {
 		return err
 	}
+	r.await(nil, func() bool { return r.pending == 0 })
 	_ = r.inTurn(func() error {
+		if r.holds(func() bool { return r.restart != nil }) {
+			return r.sendRestart()
+		}
 		for {
 			// A release with unsaved outcomes would fail the job.
 			if flushErr := r.flush(true); flushErr != nil || !r.hasUnsaved() || !verdictOf(err).snooze || !sleep(r.ctx, retryDelay) {

@@ -6,7 +6,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -30,8 +32,8 @@ func StepAttempts(n int) StepOption { return func(c *stepConfig) { c.attempts = 
 //
 // After the last attempt, Step returns a [*StepError]. Any other error means that the run has ended: return it.
 //
-// The function's context has the values and the deadline of ctx, but only the job cancels it. So if a branch of an
-// errgroup fails, the other branches still reach their outcomes, and every run sees the same ones.
+// The function's context has the values of ctx, and each attempt gets the time that ctx had left at the call. Only
+// the job cancels it. So if a branch of an errgroup fails, the others still reach their outcomes, as in every run.
 func Step[T any](ctx context.Context, name string, run func(ctx context.Context) (T, error), options ...StepOption) (value T, err error) {
 	c, err := begin(ctx, "step", name)
 	if err != nil {
@@ -88,13 +90,16 @@ func encodeSaved[T any](value any) (json.RawMessage, error) {
 func (c *call) execute(
 	ctx context.Context, attempts int, run func(context.Context) (any, error), encode func(any) (json.RawMessage, error),
 ) (json.RawMessage, error) {
-	history := c.history.Load()
+	history, timeout := c.history.Load(), Forever
+	if deadline, ok := ctx.Deadline(); ok {
+		timeout = time.Until(deadline)
+	}
 	failed := history.Errors[c.name]
 	if failed.Final {
 		return nil, c.fail(&StepError{c.name, failed.Message})
 	}
 	if failed.RetryIn != nil && failed.Attempt < attempts {
-		if err := c.backOff(history.readAt.Add(fromMillis(*failed.RetryIn)), failed.Message); err != nil {
+		if err := c.backOff(retry{at: history.readAt.Add(fromMillis(*failed.RetryIn)), reason: failed.Message}); err != nil {
 			return nil, err
 		}
 	}
@@ -112,15 +117,11 @@ func (c *call) execute(
 		if err := c.admit(); err != nil {
 			return nil, err
 		}
-		value, err := c.invoke(ctx, run)
-		if c.holds(func() bool { return c.isMisused }) {
+		data, err := c.invokeStep(ctx, timeout, run, encode)
+		if c.holds(func() bool { return c.isMisused || err != nil && c.err != nil && errors.Is(err, c.err) }) {
 			return nil, c.check()
 		}
 		if err == nil {
-			data, err := encode(value)
-			if err != nil {
-				return nil, c.abort(refusef("the step %s has run, but its value can't be saved as JSON: %w", c.name, err))
-			}
 			return data, c.save(fields{"step": c.name, "value": data})
 		}
 		// An interrupted step has no outcome, and runs again.
@@ -133,7 +134,19 @@ func (c *call) execute(
 	}
 }
 
-func (c *call) invoke(ctx context.Context, run func(context.Context) (any, error)) (value any, err error) {
+// isInsideStep reports whether this goroutine runs a step's function. That may have captured the handler's context.
+func isInsideStep() bool {
+	var callers [64]uintptr
+	for frames := runtime.CallersFrames(callers[:runtime.Callers(0, callers[:])]); ; {
+		if frame, more := frames.Next(); strings.HasSuffix(frame.Function, ".(*call).invokeStep") || !more {
+			return more
+		}
+	}
+}
+
+func (c *call) invokeStep(
+	ctx context.Context, timeout time.Duration, run func(context.Context) (any, error), encode func(any) (json.RawMessage, error),
+) (data json.RawMessage, err error) {
 	stepCtx, cancel := context.WithCancelCause(context.WithValue(context.WithoutCancel(ctx), stepKey{}, c))
 	defer cancel(nil)
 	// The job's own deadline ends the context below, with the usual error.
@@ -142,15 +155,31 @@ func (c *call) invoke(ctx context.Context, run func(context.Context) (any, error
 			cancel(cause)
 		}
 	})()
-	for _, parent := range []context.Context{ctx, c.ctx} {
-		if deadline, ok := parent.Deadline(); ok {
-			var stop context.CancelFunc
-			stepCtx, stop = context.WithDeadline(stepCtx, deadline)
-			defer stop()
-		}
+	if deadline, ok := c.ctx.Deadline(); ok {
+		timeout = min(timeout, time.Until(deadline))
 	}
+	if timeout != Forever {
+		var stop context.CancelFunc
+		stepCtx, stop = context.WithTimeout(stepCtx, timeout)
+		defer stop()
+	}
+	hasReturned := false
+	defer func() {
+		if !hasReturned && err == nil {
+			_ = c.abort(fmt.Errorf("the step %s called runtime.Goexit", c.name))
+		}
+	}()
 	defer recoverInto(&err)
-	return run(stepCtx)
+	value, err := run(stepCtx)
+	hasReturned = true
+	if err != nil {
+		_ = err.Error() // A nil pointer in the interface panics here instead of in the worker.
+		return nil, err
+	}
+	if data, err = encode(value); err != nil {
+		return nil, c.abort(refusef("the step %s has run, but its value can't be saved as JSON: %w", c.name, err))
+	}
+	return data, nil
 }
 
 // onError handles a failed attempt. Unless the returned error is final, it has waited until the next attempt is due.
@@ -160,12 +189,12 @@ func (c *call) onError(err error, last savedError, attempts int) (savedError, er
 		verdict = *found
 	}
 	if verdict.snooze {
-		if err := c.backOff(time.Now().Add(*verdict.delay), "snoozed"); err != nil || !c.holds(c.isOver) {
+		if err := c.backOff(retry{at: time.Now().Add(*verdict.delay), reason: "snoozed", isSnooze: true}); err != nil || !c.holds(c.isOver) {
 			return last, err
 		}
 		return last, ErrSuspended
 	}
-	message := cut(c.client.access.mask(err.Error()), stepErrorBytesMax)
+	message := cut(c.client.access.mask(describe(err)), stepErrorBytesMax)
 	failed := savedError{Type: "error", Message: message, Attempt: last.Attempt + 1}
 	c.logger().Warn("step failed", "step", c.name, "step_attempt", failed.Attempt, "error", message)
 	if failed.Final = verdict.final || failed.Attempt >= attempts; failed.Final {
@@ -187,7 +216,7 @@ func (c *call) onError(err error, last savedError, attempts int) (savedError, er
 		return failed, err
 	}
 	if isSaved {
-		return failed, c.backOff(time.Now().Add(fromMillis(response.RetryIn)), message)
+		return failed, c.backOff(retry{at: time.Now().Add(fromMillis(response.RetryIn)), reason: message})
 	}
 	// A release would lose the count of attempts.
 	for at := time.Now().Add(delay); time.Now().Before(at) && !c.isDraining() && !c.holds(c.isOver) && c.check() == nil; {
@@ -197,8 +226,9 @@ func (c *call) onError(err error, last savedError, attempts int) (savedError, er
 }
 
 // backOff waits until a retry is due or the handler has returned. If nothing else works, this or the open wait releases the job.
-func (c *call) backOff(at time.Time, message string) error {
-	next := &retry{at, "the step " + c.name + ": " + message}
+func (c *call) backOff(due retry) error {
+	next, at := &due, due.at
+	next.reason = "the step " + c.name + ": " + next.reason
 	c.update(func() { c.retries = append(c.retries, next) })
 	defer c.update(func() { c.retries = slices.DeleteFunc(c.retries, func(other *retry) bool { return other == next }) })
 	defer c.idle()()

@@ -1,6 +1,7 @@
 package quorate
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -98,7 +99,7 @@ func (r *run) repeat(req request, out any) error {
 	ctx, cancel := r.pool.untilExit()
 	defer cancel()
 	defer context.AfterFunc(r.held, cancel)()
-	for r.held.Err() == nil {
+	for hasWarned := false; r.held.Err() == nil; hasWarned = true {
 		err := r.client.call(ctx, req, out)
 		switch refusal := rejection(err); {
 		case err == nil:
@@ -119,7 +120,9 @@ func (r *run) repeat(req request, out any) error {
 		case ctx.Err() != nil:
 			return ErrShutdown
 		default:
-			r.log().Warn("can't read or save the job's steps; retrying", "error", err)
+			if !hasWarned {
+				r.log().Warn("can't read or save the job's steps; retrying", "error", err)
+			}
 			sleep(ctx, retryDelay)
 		}
 	}
@@ -216,11 +219,20 @@ func (r *run) nextRetry() (next *retry) {
 	return next
 }
 
+func (r *run) lastSnooze() (last *retry) {
+	for _, other := range r.retries {
+		if other.isSnooze && (last == nil || other.at.After(last.at)) {
+			last = other
+		}
+	}
+	return last
+}
+
 // release frees the worker until the next retry is due, or else only moves the job to another worker.
 func (r *run) release() error {
 	body := fields{"reason": reasonStopping}
 	r.mu.Lock()
-	if next := r.nextRetry(); next != nil && r.heldBack == 0 && r.openWait == nil {
+	if next := cmp.Or(r.lastSnooze(), r.nextRetry()); next != nil && (next.isSnooze || r.heldBack == 0 && r.openWait == nil) {
 		body = fields{"reason": next.reason, "delay_ms": millis(time.Until(next.at))}
 	}
 	r.mu.Unlock()

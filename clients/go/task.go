@@ -169,7 +169,7 @@ func (a Added[R]) Result(ctx context.Context) (result R, err error) {
 	for pause := time.Duration(0); !status.Finished(); pause = backoffMin {
 		sleep(ctx, pause) // A server that is shutting down responds at once.
 		if status, err = a.client.get(ctx, a.ID, longPoll); err != nil {
-			return result, err
+			return result, fmt.Errorf("waiting for job %s: %w", a.ID, err)
 		}
 	}
 	if status.State != "completed" {

@@ -20,7 +20,9 @@ const (
 	connectTimeout = 3 * time.Second
 	// A silent server is asked for its health after healthCheckAfter, and then once per healthCheckInterval.
 	healthCheckAfter, healthCheckInterval = 300 * time.Millisecond, time.Second
-	responseBytesMax                      = 256 << 20
+	// longPollSlack is how late the response to a long poll may be.
+	longPollSlack    = 10 * time.Second
+	responseBytesMax = 256 << 20
 )
 
 // errForeign marks a response that didn't come from Quorate, such as a proxy's error page.
@@ -36,6 +38,8 @@ type request struct {
 	key          string
 	// wait is how long the server may hold a long poll.
 	wait time.Duration
+	// retryFor replaces the client's timeout.
+	retryFor time.Duration
 	// failsWhenFull returns a lack of space at once instead of waiting for space.
 	failsWhenFull bool
 }
@@ -53,12 +57,15 @@ func (c *Client) call(ctx context.Context, req request, out any) error {
 			return fmt.Errorf("quorate: can't encode the request: %w", err)
 		}
 	}
-	begun, backoff := time.Now(), backoffMin
+	begun, backoff, retryFor := time.Now(), backoffMin, cmp.Or(req.retryFor, c.config.Timeout)
 	var last, cause error // cause is a rejection such as disk_full, which says more than a later no_leader.
 	var mayBeApplied bool
 	for tried := 1; ctx.Err() == nil; tried++ {
 		server, token := c.servers.next(), c.access.token()
-		timeout := req.wait + max(c.config.Timeout-time.Since(begun), backoffMin)
+		timeout := max(retryFor-time.Since(begun), backoffMin)
+		if req.wait > 0 {
+			timeout = req.wait + longPollSlack
+		}
 		sent, err := c.attempt(ctx, server, token, req, body, timeout, out)
 		if err == nil {
 			return nil
@@ -67,15 +74,18 @@ func (c *Client) call(ctx context.Context, req request, out any) error {
 			begun = time.Now()
 		}
 		refusal, movesOn := rejection(err), false
+		isForeign := errors.Is(err, errForeign) && !sent
 		switch {
 		case refusal.Code == "unauthorized" && c.access.reload(token):
 			continue
-		case refusal.Code == "unauthorized" && mayBeApplied:
-			return fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)
-		case refusal.Code != "" && (!refusal.Retryable || req.failsWhenFull && isFull(err)):
+		case refusal.Code != "" && (!refusal.Retryable || req.failsWhenFull && isFull(err)), isForeign && !c.servers.fail(server):
+			if mayBeApplied {
+				// This rejection says nothing about the earlier attempt.
+				return fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)
+			}
 			return err
-		case errors.Is(err, errForeign) && !sent:
-			return err
+		case ctx.Err() != nil && sent && req.wait > 0 && req.method == http.MethodGet:
+			return ctx.Err() // The server was right to hold the request.
 		case refusal.Code == "" || refusal.Applied == "unknown" ||
 			refusal.Code == "no_leader" || refusal.Code == "not_ready" || refusal.Code == "shutting_down":
 			if !errors.Is(ctx.Err(), context.Canceled) {
@@ -91,7 +101,7 @@ func (c *Client) call(ctx context.Context, req request, out any) error {
 		if last == nil || ctx.Err() == nil {
 			last = err
 		}
-		limit, pause := c.config.Timeout, time.Duration(0)
+		limit, pause := retryFor, time.Duration(0)
 		if !c.servers.hasResponded() && !mayBeApplied {
 			limit = min(limit, connectTimeout)
 		}
@@ -99,7 +109,7 @@ func (c *Client) call(ctx context.Context, req request, out any) error {
 			asked, _ := refusal.Details["retry_after_ms"].(float64)
 			pause, backoff = max(backoff, time.Duration(asked)*time.Millisecond), min(2*backoff, backoffMax)
 		}
-		if time.Since(begun)+pause >= limit && (!movesOn || time.Since(begun) >= c.config.Timeout) {
+		if time.Since(begun)+pause >= limit && (!movesOn || time.Since(begun) >= retryFor) {
 			break
 		}
 		sleep(ctx, pause)
@@ -108,7 +118,7 @@ func (c *Client) call(ctx context.Context, req request, out any) error {
 	case last == nil:
 		return ctx.Err()
 	case mayBeApplied:
-		last = fmt.Errorf("%w: %v", ErrOutcomeUnknown, last)
+		last = fmt.Errorf("%w (last error: %v)", ErrOutcomeUnknown, last)
 	case cause != nil || rejection(last).Code != "":
 		last = cmp.Or(cause, last)
 	default:
@@ -153,8 +163,8 @@ func (c *Client) attempt(
 	case status == http.StatusRequestEntityTooLarge:
 		return true, &APIError{Code: "payload_too_large", Message: "a proxy rejected the request as too large", Applied: "no"}
 	}
-	// A proxy's page may repeat the request's headers. With a status from 500, it may have forwarded the request.
-	return status >= 500, fmt.Errorf("quorate: %s returned HTTP %d, which is %w: %.200s", s.host, status, errForeign, c.access.mask(string(data)))
+	// A proxy's page may repeat the request's headers. Unless it has refused the request, it may have forwarded it.
+	return status < 300 || status >= 500, fmt.Errorf("quorate: %s returned HTTP %d, which is %w: %.200s", s.host, status, errForeign, c.access.mask(string(data)))
 }
 
 func (c *Client) roundTrip(ctx context.Context, s *server, token string, req request, body []byte) (int, []byte, error) {

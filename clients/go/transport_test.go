@@ -155,6 +155,29 @@ func TestFailoverDoesNotWaitForDNS(t *testing.T) {
 	}
 }
 
+func TestProxyPagesHideNeitherOtherServersNorAnUnknownOutcome(t *testing.T) {
+	responding := func(statuses ...int) string {
+		var requests atomic.Int32
+		return serve(t, func(w http.ResponseWriter, _ *http.Request) {
+			status := statuses[min(int(requests.Add(1)), len(statuses))-1]
+			w.WriteHeader(status)
+			io.WriteString(w, map[int]string{200: "{}", 403: `{"code": "forbidden", "applied": "no"}`}[status])
+		}).URL
+	}
+	cancel := func(addresses ...string) error {
+		return connect(t, Config{Addrs: addresses}).Cancel(context.Background(), "a")
+	}
+	if err := cancel(responding(404), responding(200)); err != nil {
+		t.Error(err)
+	}
+	for _, refusal := range []int{403, 413, 429} {
+		first, later := cancel(responding(refusal)), cancel(responding(504, refusal))
+		if first == nil || errors.Is(first, ErrOutcomeUnknown) || !errors.Is(later, ErrOutcomeUnknown) {
+			t.Errorf("%d: got %v, and after a timeout %v", refusal, first, later)
+		}
+	}
+}
+
 func TestRejectedTokenIsReadAgain(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "token")
 	os.WriteFile(file, []byte("old\n"), 0o600)

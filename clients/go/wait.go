@@ -120,8 +120,8 @@ func (c *call) ask(deadline time.Time, body fields, state *waitState) error {
 	keeping, releasing := maps.Clone(body), maps.Clone(body)
 	keeping["keep_lease"] = true
 	c.mu.Lock()
-	// A wait would delay a step that a shutdown holds back.
-	next, needsRelease := c.nextRetry(), c.heldBack > 0
+	// A wait would delay a step that a shutdown holds back, and a signal could cut a snooze short.
+	next, needsRelease := c.nextRetry(), c.heldBack > 0 || c.lastSnooze() != nil
 	c.mu.Unlock()
 	isAccepted := false
 	if mayRelease && !needsRelease {
@@ -162,22 +162,28 @@ func Restart[T any](ctx context.Context, state T) error {
 	if err != nil {
 		return r.abort(refusef("the state of the restart can't be saved as JSON: %w", err))
 	}
-	r.endCalls()
-	return r.inTurn(func() error {
-		for err = r.check(); err == nil; err = r.check() {
-			if err := r.releasing(func() (bool, error) { return r.write(r.post("restart", fields{"value": data}), nil) }); err != nil {
-				return err
-			}
-			if err := r.flush(true); err != nil {
-				return err
-			}
-			if !r.hasUnsaved() && r.isDraining() {
-				return r.release()
-			}
-			sleep(r.ctx, retryDelay)
+	r.update(func() {
+		if !r.hasEnded {
+			r.hasEnded, r.restart = true, data
 		}
-		return err
 	})
+	return ErrSuspended
+}
+
+func (r *run) sendRestart() error {
+	for r.check() == nil {
+		if err := r.releasing(func() (bool, error) { return r.write(r.post("restart", fields{"value": r.restart}), nil) }); err != nil {
+			return err
+		}
+		if err := r.flush(true); err != nil {
+			return err
+		}
+		if !r.hasUnsaved() && r.isDraining() {
+			return r.release()
+		}
+		sleep(r.ctx, retryDelay)
+	}
+	return nil
 }
 
 // Restarts returns how often the job has restarted.

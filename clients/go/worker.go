@@ -91,7 +91,8 @@ func (t Task[A, R]) Handle(w *Worker, handle func(ctx context.Context, job *Job[
 
 // Run works until ctx ends, and then shuts down gracefully: it stops claiming, and lets running handlers finish.
 // Workflows move to other workers at their next step. After the drain timeout, it cancels the remaining handlers, and
-// requeues their jobs without using an attempt. It returns once all handlers have, and leaves no goroutine behind.
+// requeues their jobs without using an attempt. A job with MaxAttempts(1) fails instead, so that it never runs twice.
+// Run returns once all handlers have, and leaves no goroutine behind.
 //
 // Run outlasts outages. It returns an error only if the configuration is invalid or the servers reject its claims, for
 // example because the access token was revoked. Handlers get the values of ctx. For signals, use [os/signal.NotifyContext].

@@ -91,7 +91,7 @@ func TestContextSaysWhyItEnded(t *testing.T) {
 func TestRunRequeuesAfterTheDrainAndLeavesNoGoroutine(t *testing.T) {
 	address, ctx := quoratetest.ServerAddr(t), context.Background()
 	config := quorate.Config{Addrs: []string{strings.Replace(address, "127.0.0.1", "localhost", 1), address}, IgnoreEnv: true}
-	task, producer := quorate.NewTask[int, int]("task", quorate.MaxAttempts(1)), must(quorate.NewClient(config))
+	task, producer := quorate.NewTask[int, int]("task"), must(quorate.NewClient(config))
 	defer producer.Close()
 	var jobs []quorate.NewJob[int]
 	for n := range 50 {
@@ -136,7 +136,22 @@ func TestRunRequeuesAfterTheDrainAndLeavesNoGoroutine(t *testing.T) {
 		return left == ""
 	})
 	equal(t, cause, quorate.ErrShutdown)
-	equal(t, must(producer.Get(ctx, added[49].ID)).State, "pending")
+	requeued := must(producer.Get(ctx, added[49].ID))
+	equal(t, fmt.Sprint(requeued.State, requeued.Attempt), "pending0")
+}
+
+func TestShutdownNeverRunsASingleAttemptTwice(t *testing.T) {
+	ctx, client := setUp(t)
+	task, worker := quorate.NewTask[any, any]("task", quorate.MaxAttempts(1)), quorate.NewWorker(client, quorate.WorkerConfig{DrainTimeout: 1})
+	running, stop := context.WithCancel(ctx)
+	task.Handle(worker, func(ctx context.Context, _ *quorate.Job[any]) (any, error) {
+		stop()
+		<-ctx.Done()
+		return nil, ctx.Err()
+	})
+	added := must(task.Add(ctx, client, nil))
+	must(0, worker.Run(running))
+	equal(t, must(client.Get(ctx, added.ID)).State, "failed")
 }
 
 func TestLogsProgressAndTagsReachTheCluster(t *testing.T) {
@@ -180,7 +195,12 @@ func TestOptionsReachTheServer(t *testing.T) {
 	merged := must(task.Add(ctx, client, Order{"a"}, quorate.Unique(quorate.Skip)))
 	equal(t, merged.ID == first.ID && merged.Duplicate, true)
 
-	_, err := task.OutboxJSON(Order{}, quorate.Timeout(5))
+	short, cancel := context.WithTimeout(ctx, 500*time.Millisecond)
+	defer cancel()
+	_, err := first.Result(short)
+	equal(t, errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, quorate.ErrUnreachable), true)
+
+	_, err = task.OutboxJSON(Order{}, quorate.Timeout(5))
 	equal(t, strings.Contains(err.Error(), "Timeout must be at least 100ms"), true)
 	jobs := make([]quorate.NewJob[any], 1500)
 	for i := range jobs {

@@ -26,6 +26,9 @@ func TestMistakesFailTheJobEvenIfItIgnoresTheirErrors(t *testing.T) {
 		"inside the step": func(ctx context.Context) error {
 			return quorate.Exec(ctx, "outer", func(ctx context.Context) error { return steps.step(ctx, "later") })
 		},
+		"inside a step": func(outer context.Context) error {
+			return quorate.Exec(outer, "outer", func(context.Context) error { return quorate.Restart(outer, 1) })
+		},
 		"can't be saved": func(ctx context.Context) error {
 			_, err := quorate.Step(ctx, "nan", func(context.Context) (float64, error) { return math.NaN(), nil })
 			return err
@@ -89,6 +92,50 @@ func TestJobEndsOnlyAfterItsGoroutinesSteps(t *testing.T) {
 	})
 	must(must(task.Add(ctx, client, nil)).Result(ctx))
 	equal(t, steps.count("ended with <nil>"), 1)
+}
+
+func TestOtherStepsRetryDoesNotCutASnoozeShort(t *testing.T) {
+	ctx, client := setUp(t)
+	var steps effects
+	var snoozedAt time.Time
+	task := work(t, client, quorate.WorkerConfig{}, func(ctx context.Context, _ *quorate.Job[any]) (time.Duration, error) {
+		retried := make(chan error)
+		go func() {
+			retried <- quorate.Exec(ctx, "retries", func(context.Context) error {
+				if steps.add("retries"); steps.count("retries") == 1 {
+					return quorate.RetryAfter(errors.New("busy"), 200*time.Millisecond)
+				}
+				return nil
+			})
+		}()
+		waited, err := quorate.Step(ctx, "snoozes", func(context.Context) (time.Duration, error) {
+			if snoozedAt.IsZero() {
+				snoozedAt = time.Now()
+				return 0, quorate.Snooze(2 * time.Second)
+			}
+			return time.Since(snoozedAt), nil
+		})
+		return waited, errors.Join(err, <-retried)
+	})
+	equal(t, must(must(task.Add(ctx, client, nil)).Result(ctx)) > 1900*time.Millisecond, true)
+}
+
+func TestEachAttemptOfAStepGetsTheTimeout(t *testing.T) {
+	var attempts int
+	result, err := quoratetest.Run(t, func(ctx context.Context, _ *quorate.Job[any]) (int, error) {
+		ctx, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		return quorate.Step(ctx, "step", func(ctx context.Context) (int, error) {
+			switch attempts++; attempts {
+			case 1:
+				<-ctx.Done()
+			case 2:
+				return 0, (*quorate.StepError)(nil) // This is an error of the step, too.
+			}
+			return attempts, ctx.Err()
+		})
+	}, nil)
+	equal(t, fmt.Sprint(result, err), "3 <nil>")
 }
 
 func TestJobTimeoutIsNoStepError(t *testing.T) {

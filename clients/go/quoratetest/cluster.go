@@ -11,7 +11,7 @@ import (
 )
 
 // runsMax ends a job that restarts for ever.
-const runsMax = 1000
+const runsMax = 200
 
 type object = map[string]any
 
@@ -105,7 +105,7 @@ func (c *cluster) respond(verb string, body call) object {
 			break
 		}
 		if c.runs++; c.runs > runsMax {
-			return c.giveUp("the job has run %d times without an end", runsMax)
+			return c.giveUp("the job has run %d times without an end: let a message end its loop, or use Server", runsMax)
 		}
 		return object{"items": []object{{
 			"work_id": "test", "queue": "default", "work_type": "test", "payload": c.payload, "priority": 50,

@@ -30,7 +30,7 @@ func Message(topic string, value any) Option {
 	}
 }
 
-// Child stands in for the task's handler when the job calls it as a child.
+// Child stands in for the task's handler when the job calls it as a child. It runs once, and its error is final.
 func Child[A, R any](task quorate.Task[A, R], run func(args A) (R, error)) Option {
 	return func(c *cluster) error {
 		c.children[task.Name()] = func(payload json.RawMessage) (any, error) {
@@ -49,6 +49,7 @@ func Child[A, R any](task quorate.Task[A, R], run func(args A) (R, error)) Optio
 //
 // Sleeps, backoffs and timeouts take no time. The handler still runs again from the top after each wait, so a side
 // effect outside a step repeats, as it would in production. A wait without a signal or a timeout fails the test.
+// Run doesn't check the servers' limits and rules, such as those for child jobs; [Server] does.
 func Run[A, R any](
 	t testing.TB, handle func(context.Context, *quorate.Job[A]) (R, error), args A, options ...Option,
 ) (result R, err error) {
