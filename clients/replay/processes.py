@@ -138,7 +138,12 @@ class Client:
     @property
     def is_ordered(self) -> bool:
         """Whether it replays in order. The others replay by name."""
-        return self.name in ("asyncio", "typescript")
+        return self.name in ("asyncio", "typescript", "rust")
+
+    @property
+    def has_races(self) -> bool:
+        """Whether its programs have races. The checker expects that losers keep running, but Rust drops them."""
+        return self.is_workflow and self.is_ordered and self.name != "rust"
 
     def start(self, folder: Path, slots: int, **env: str) -> Process:
         """Start a worker for the queue that has the folder's name."""

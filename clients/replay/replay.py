@@ -28,7 +28,7 @@ from proxy import FAULTS
 
 
 def _case(client: Client, seed: int, fault: str = "none", at: int = 0) -> Case:
-    generator = Generator(seed, is_workflow=client.is_workflow, has_races=client.is_workflow and client.is_ordered)
+    generator = Generator(seed, is_workflow=client.is_workflow, has_races=client.has_races)
     return Case(seed, generator.program(), fault, at)
 
 
@@ -185,6 +185,9 @@ async def _main() -> bool:
         parser.error(f"{options.test} requires --released")
     test = _Test(options, folder := Path(tempfile.mkdtemp(prefix="replay-")))
     clients = [Client(name, options.clients, options.queue_bin) for name in CLIENTS if options.client in (None, name)]
+    if not (options.client or shutil.which("go")):
+        print("go: skipped, because it isn't on the PATH")
+        clients = [it for it in clients if it.name != "go"]
     if options.test in ("control", "compare", "upgrade"):
         clients = [it for it in clients if not it.is_compiled]
     if has_passed := all(await asyncio.gather(*(tests[options.test](test, it) for it in clients))):

@@ -59,7 +59,9 @@ where
     let tasks = Tasks::new()
         .on(PARENT, move |(), job| workflow(job, of_worker.clone()))
         .on(COUNT, |fields, _| async move { Ok(fields.len()) });
-    let (added, mut result) = (PARENT.add(&client, &()).await.unwrap(), None);
+    // Other clients send this payload for a task without arguments.
+    let (added, mut result) =
+        (Task::<Value, Value>::new("parent").add(&client, &json!({})).await.unwrap(), None);
     let worker = Worker::new(&client, ClaimRequest::new("w".parse().unwrap()));
     worker
         .run_tasks_until(tasks, async { result = Some(added.result(TIMEOUT).await) })
@@ -109,6 +111,49 @@ async fn select_has_the_same_winner_in_every_run() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn losing_branch_gets_as_far_in_every_run() {
+    let ended = run(|job, effects| async move {
+        let mut is_reserved = false;
+        let ordering = async {
+            for name in ["check", "reserve"] {
+                effects.step(&job, name).await?;
+            }
+            is_reserved = true;
+            effects.step(&job, "hangs").await
+        };
+        let deadline = job.step("deadline", || async {
+            while !effects.0.lock().unwrap().contains(&"hangs") {
+                tokio::time::sleep(NAP / 10).await;
+            }
+            Ok(())
+        });
+        tokio::select! {
+            ended = ordering => ended?,
+            ended = deadline => ended?,
+        }
+        job.sleep("nap", NAP).await?;
+        Ok(is_reserved.into())
+    });
+    assert_eq!(ended.await, (Ok(json!(true)), vec!["check", "hangs", "reserve"]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restart_does_not_wait_for_a_call_that_is_not_polled() {
+    let (result, _) = run(|job, effects| async move {
+        if job.restarts().await? == 1 {
+            return Ok(job.last_checkpoint().await?.unwrap_or_default());
+        }
+        let mut hanging = pin!(effects.step(&job, "hangs"));
+        tokio::select! {
+            ended = &mut hanging => ended.map(|()| Value::Null),
+            _ = job.sleep("nap", NAP) => Err(job.restart(&7)),
+        }
+    })
+    .await;
+    assert_eq!(result, Ok(json!(7)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn step_that_timed_out_stays_failed() {
     let ended = run(|job, effects| async move {
         let limit = if effects.0.lock().unwrap().is_empty() { NAP * 5 } else { TIMEOUT };
@@ -155,6 +200,19 @@ async fn mistakes_fail_the_job_even_if_it_ignores_their_errors() {
         assert!(result.as_ref().is_err_and(|it| it.contains(mistake)), "{mistake}: {result:?}");
         assert_eq!(effects, ["first"], "{mistake}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn panic_is_the_error_of_its_step_and_floats_stay_exact() {
+    let (result, _) = run(|job, _| async move {
+        let floats: Vec<f64> = (1..2000).map(|it| f64::from(it).sqrt() / 7.3e5).collect();
+        let saved = job.step("floats", || async { Ok(floats.clone()) }).await?;
+        let failed =
+            job.step_with_attempts::<(), _>("panics", 1, || async { panic!("boom") }).await;
+        Ok(json!([saved == floats, failed.unwrap_err().step_error().map(|it| &it.message)]))
+    })
+    .await;
+    assert_eq!(result, Ok(json!([true, "panicked: boom"])));
 }
 
 #[tokio::test(flavor = "multi_thread")]

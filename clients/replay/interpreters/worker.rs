@@ -140,7 +140,7 @@ fn evaluate<'run>(
             }
             "restart" if job.last_checkpoint().await? != Some(7) => {
                 log(job, "end restart")?;
-                return Err(job.restart(7).await);
+                return Err(job.restart(&7));
             }
             "removed" | "glitch" | "restart" => {}
             _ => {

@@ -12,7 +12,7 @@ use std::{
 
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::value::{RawValue, to_raw_value};
-use tokio::{signal, sync::watch, task::JoinError, time::sleep};
+use tokio::{signal, sync::watch, time::sleep};
 
 use crate::{
     Client, ClientError, Coalescing,
@@ -150,16 +150,6 @@ fn completed(result: impl Serialize) -> JobOutcome {
             JobOutcome::Failed(Failure::for_good(format!("its result isn't valid JSON: {error}")))
         }
     }
-}
-
-fn panicked(error: JoinError) -> JobOutcome {
-    let said = error.try_into_panic().ok();
-    let said = said.as_deref().and_then(|said| {
-        said.downcast_ref::<String>()
-            .cloned()
-            .or_else(|| Some((*said.downcast_ref::<&str>()?).into()))
-    });
-    JobOutcome::Failed(Failure::new(format!("panicked: {}", said.unwrap_or_default())))
 }
 
 /// A job that a [`Worker`]'s function got. It has all fields of [`GrantedWork`]; `job.token` is the fencing token.

@@ -1,6 +1,6 @@
 //! How a function says that its job, or one of its steps, has failed.
 
-use std::{error::Error, fmt, iter, time::Duration};
+use std::{any::Any, error::Error, fmt, iter, time::Duration};
 
 use crate::{
     calls::milliseconds,
@@ -54,6 +54,12 @@ impl Failure {
     pub fn pause_share(self, pause: Duration) -> Self {
         let ms = milliseconds(pause).min(SHARE_PAUSE_MS_MAX);
         Self { pause_share_ms: (ms > 0).then_some(ms), ..self }
+    }
+
+    pub(super) fn of_panic(panic: &(dyn Any + Send)) -> Self {
+        let text = panic.downcast_ref::<String>().map(String::as_str);
+        let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
+        Self::new(format!("panicked: {}", text.unwrap_or_default()))
     }
 
     /// The saved error, if this failure is the outcome of a step or of child jobs. Any other failure of a job's call has ended

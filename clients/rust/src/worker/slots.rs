@@ -24,7 +24,7 @@ use tokio::{
 };
 use tracing::Instrument as _;
 
-use super::{Claimed, Failure, JobOutcome, PAUSE, Worker, completed, is_of_proxy, panicked};
+use super::{Claimed, Failure, JobOutcome, PAUSE, Worker, completed, is_of_proxy};
 use crate::{
     Client, ClientError, Coalescing,
     leases::{Leases, Lost},
@@ -277,7 +277,9 @@ where
         match done {
             _ if job.claimed.is_settled.load(Ordering::Relaxed) => None,
             Ok(ended) => Some(ended),
-            Err(error) if error.is_panic() => Some(panicked(error)),
+            Err(error) if error.is_panic() => {
+                Some(JobOutcome::Failed(Failure::of_panic(&*error.into_panic())))
+            }
             // The program's runtime has shut down.
             Err(_) => job.is_first_to_decide().then_some(JobOutcome::NotBegun),
         }

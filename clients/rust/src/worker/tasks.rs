@@ -58,7 +58,12 @@ impl Tasks {
         let (work_type, queue) = task.names().unwrap_or_else(|error| panic!("{error}"));
         let handler = move |job: Claimed| -> Result<Running, Failure> {
             let invalid = |error| Failure::new(format!("invalid arguments: {error}"));
-            let doing = function(job.read().map_err(invalid)?, job);
+            // Other clients send `{}` for no arguments, which serde doesn't read as `()`.
+            let args = job.read().or_else(|error| match job.payload.get() {
+                "{}" => serde_json::from_str("null").map_err(|_| error),
+                _ => Err(error),
+            });
+            let doing = function(args.map_err(invalid)?, job);
             let not_json =
                 |error| Failure::for_good(format!("its result isn't valid JSON: {error}"));
             Ok(Box::pin(async move { to_raw_value(&doing.await?).map_err(not_json) }))

@@ -14,7 +14,7 @@ use tokio::{
 
 use super::{
     run::{CallRecord, Key, suspended},
-    turn::{Entry, SETTLE_TIME},
+    turn::Entry,
 };
 use crate::{
     Claimed, Failure, StepError,
@@ -33,6 +33,14 @@ tokio::task_local! {
 
 pub(super) fn is_marker(name: &StepName) -> bool {
     name.as_str().starts_with(MARKER_PREFIX)
+}
+
+/// The name of the step whose presence says that a call was dropped.
+pub(super) fn marker_of((kind, name): &Key) -> StepName {
+    let kind = if *kind == OutcomeKind::Step { "step" } else { "wait" };
+    let named = |name: &str| StepName::parse(&format!("{MARKER_PREFIX}{kind} {name}"));
+    let hash = || HEXLOWER.encode(digest(&SHA256, name.as_str().as_bytes()).as_ref());
+    named(name.as_str()).or_else(|_| named(&hash())).expect("a hash fits into a name")
 }
 
 /// A call that the function awaits. It counts as working unless it is in [`Call::idle`].
@@ -96,7 +104,7 @@ impl Claimed {
         // All branches of a `select!` or a `join!` register before a replayed outcome is delivered.
         yield_now().await;
         let (history, _) = self.history().await?;
-        if history.steps.contains_key(&call.marker()) {
+        if history.steps.contains_key(&marker_of(&call.key())) {
             call.needs_marker = false;
             return Err(call.stay_pending().await);
         }
@@ -116,7 +124,13 @@ impl<'job> Call<'job> {
             is_repeated = state.calls.iter().any(|it| it.key == key);
             (index, markers) = (state.calls.len(), std::mem::take(&mut state.markers));
             let (delivered, alarms) = (state.delivered, state.alarms);
-            state.calls.push(CallRecord { key, has_failed: false, delivered, alarms });
+            state.calls.push(CallRecord {
+                key,
+                is_pending: true,
+                has_failed: false,
+                delivered,
+                alarms,
+            });
             (state.pending, state.working) = (state.pending + 1, state.working + 1);
             state.active_at = Some(Instant::now());
         });
@@ -145,11 +159,8 @@ impl<'job> Call<'job> {
         )))
     }
 
-    fn marker(&self) -> StepName {
-        let kind = if self.kind == OutcomeKind::Step { "step" } else { "wait" };
-        let named = |name: &str| StepName::parse(&format!("{MARKER_PREFIX}{kind} {name}"));
-        let hash = || HEXLOWER.encode(digest(&SHA256, self.name.as_str().as_bytes()).as_ref());
-        named(self.name.as_str()).or_else(|_| named(&hash())).expect("a hash fits into a name")
+    fn key(&self) -> Key {
+        (self.kind, self.name.clone())
     }
 
     async fn stay_pending(self) -> Failure {
@@ -181,12 +192,9 @@ impl<'job> Call<'job> {
         Idle(self.job)
     }
 
-    /// Notes that the function gets the outcome now.
+    /// Returns when the function may get the outcome.
     pub(super) async fn deliver(mut self, has_failed: bool) {
-        if has_failed {
-            // The calls that other branches make meanwhile aren't reactions to this error.
-            sleep(SETTLE_TIME).await;
-        }
+        self.job.await_order(&self.key()).await;
         self.needs_marker = false;
         self.job.change(|state| {
             state.calls[self.index].has_failed = has_failed;
@@ -198,11 +206,13 @@ impl<'job> Call<'job> {
 
 impl Drop for Call<'_> {
     fn drop(&mut self) {
-        let marker = self.needs_marker.then(|| self.marker());
+        let marker = self.needs_marker.then(|| marker_of(&self.key()));
         self.job.change(|state| {
             (state.pending, state.working) = (state.pending - 1, state.working - 1);
             state.active_at = Some(Instant::now());
             state.markers.extend(marker);
+            state.calls[self.index].is_pending = false;
+            state.order.pass(&self.key());
             if self.kind == OutcomeKind::Step {
                 state.retries.remove(&self.name);
             } else {

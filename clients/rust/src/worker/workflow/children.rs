@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use super::{
     call::Call,
-    run::suspended,
+    run::{Counted, suspended},
     step::STOPPING,
     turn::{RETRY_DELAY, Turn},
     wait::Awaited,
@@ -191,6 +191,7 @@ impl<Output> Children<Output> {
         while self.rows.is_empty()
             && let Some(query) = self.query.take()
         {
+            let _reading = Counted::new(job, |state| &mut state.reading);
             let page = job.repeat(|| job.api().children(&job.work_id, &query)).await?;
             let page = page.map_err(|error| job.abort(error.into()))?;
             self.query = page.next.map(|after| ChildrenQuery { after: Some(after), ..query });

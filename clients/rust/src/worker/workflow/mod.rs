@@ -1,8 +1,9 @@
-//! Workflows: steps, waits and child jobs, whose outcomes are saved and replayed by name.
+//! Workflows: steps, waits and child jobs, whose outcomes are saved, and delivered in the same order in every run.
 //!
 //! ```text
 //!   step, wait, children   what the function calls
 //!   call                   one call, from its first poll until its outcome is delivered or it is dropped
+//!   order                  which outcome is delivered next
 //!   run                    what the calls of one run share
 //!   turn                   the requests, one at a time
 //! ```
@@ -11,6 +12,7 @@
 
 mod call;
 mod children;
+mod order;
 mod run;
 mod step;
 mod turn;

@@ -6,12 +6,16 @@ use std::{
     time::Duration,
 };
 
+use serde_json::value::RawValue;
 use tokio::{
     sync::{Mutex, OnceCell, watch},
     time::{Instant, sleep, timeout},
 };
 
-use super::turn::{Outbox, RETRY_DELAY};
+use super::{
+    order::Order,
+    turn::{Outbox, RETRY_DELAY},
+};
 use crate::{
     Claimed, Failure,
     queue::{OutcomeKind, StepName},
@@ -33,6 +37,9 @@ pub(in crate::worker) struct Run {
 #[derive(Default)]
 pub(super) struct RunState {
     pub(super) calls: Vec<CallRecord>,
+    pub(super) order: Order,
+    /// The number of running reads of children's outcomes.
+    pub(super) reading: usize,
     /// The calls that have no outcome yet, and those of them that aren't waiting.
     pub(super) pending: usize,
     pub(super) working: usize,
@@ -55,12 +62,15 @@ pub(super) struct RunState {
     pub(super) pause_share_ms: Option<u64>,
     /// Whether the function has returned or restarts. Its waits and backoffs are then abandoned.
     pub(super) has_ended: bool,
+    /// The state with which the job restarts once the function has returned.
+    pub(super) restart: Option<Box<RawValue>>,
     /// The error that has ended the run.
     pub(super) error: Option<Failure>,
 }
 
 pub(super) struct CallRecord {
     pub(super) key: Key,
+    pub(super) is_pending: bool,
     pub(super) has_failed: bool,
     /// The counts of [`RunState`] at the time of the call.
     pub(super) delivered: usize,
@@ -73,14 +83,36 @@ pub(super) struct StepRetry {
     pub(super) at: Instant,
     pub(super) reason: String,
     pub(super) pause_share_ms: Option<u64>,
+    /// Whether the time isn't saved, so that the job must not resume earlier.
+    pub(super) is_snooze: bool,
+}
+
+/// Adds one to a count of the run until it is dropped.
+pub(super) struct Counted<'job>(&'job Claimed, fn(&mut RunState) -> &mut usize);
+
+impl<'job> Counted<'job> {
+    pub(super) fn new(job: &'job Claimed, count: fn(&mut RunState) -> &mut usize) -> Self {
+        job.change(|state| *count(state) += 1);
+        Self(job, count)
+    }
+}
+
+impl Drop for Counted<'_> {
+    fn drop(&mut self) {
+        self.0.change(|state| {
+            *self.1(state) -= 1;
+            state.active_at = Some(Instant::now());
+        });
+    }
 }
 
 impl RunState {
-    /// The earliest retry, with the longest pause that any retry asks for.
+    /// The latest snooze, or else the earliest retry. It has the longest pause that any retry asks for.
     pub(super) fn next_retry(&self) -> Option<StepRetry> {
         let pause_share_ms = self.retries.values().filter_map(|it| it.pause_share_ms).max();
-        let earliest = self.retries.values().min_by_key(|it| it.at)?;
-        Some(StepRetry { pause_share_ms, ..earliest.clone() })
+        let snooze = self.retries.values().filter(|it| it.is_snooze).max_by_key(|it| it.at);
+        let next = snooze.or_else(|| self.retries.values().min_by_key(|it| it.at))?;
+        Some(StepRetry { pause_share_ms, ..next.clone() })
     }
 }
 
@@ -136,12 +168,6 @@ impl Claimed {
         *self.claimed.is_ending.borrow() && self.max_attempts > 1
     }
 
-    /// Waits for the steps that still run in other tasks.
-    pub(super) async fn end_calls(&self) {
-        self.change(|state| state.has_ended = true);
-        self.until(Duration::MAX, |state| state.pending == 0).await;
-    }
-
     /// Lets all steps end and save, and returns the attempt's outcome.
     pub(in crate::worker) async fn end_run<T>(
         &self,
@@ -150,7 +176,12 @@ impl Claimed {
         if self.claimed.run.get().is_none() {
             return ended;
         }
-        self.end_calls().await;
+        self.change(|state| state.has_ended = true);
+        // Steps may still run in other tasks.
+        self.until(Duration::MAX, |state| state.pending == 0).await;
+        if let Some(state) = self.state(|state| state.restart.clone()) {
+            self.in_turn(|turn| turn.restart(state)).await?;
+        }
         let is_release = ended.as_ref().is_err_and(|it| it.is_release);
         // A release with unsaved outcomes would fail the job.
         while !self.in_turn(|mut turn| async move { turn.flush(true).await }).await? && is_release {

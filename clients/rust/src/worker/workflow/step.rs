@@ -1,6 +1,12 @@
 //! Steps: functions that run until they have an outcome, which later runs replay.
 
-use std::time::Duration;
+use std::{
+    future::poll_fn,
+    panic::{AssertUnwindSafe, catch_unwind},
+    pin::pin,
+    task::Poll,
+    time::Duration,
+};
 
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::value::{RawValue, to_raw_value};
@@ -8,7 +14,7 @@ use tokio::time::Instant;
 
 use super::{
     call::{CURRENT_STEP, Call},
-    run::{RunState, StepRetry, suspended},
+    run::{Counted, RunState, StepRetry, suspended},
     turn::{Entry, RETRY_DELAY, Turn, after},
 };
 use crate::{
@@ -25,6 +31,11 @@ pub(super) const STOPPING: &str = "the worker was stopping";
 
 /// A step's value or final error.
 type Outcome = Result<Box<RawValue>, SavedError>;
+
+/// Makes a panic the error of a step.
+fn caught<T>(call: impl FnOnce() -> T) -> Result<T, Failure> {
+    catch_unwind(AssertUnwindSafe(call)).map_err(|panic| Failure::of_panic(&*panic))
+}
 
 impl Claimed {
     /// Runs `function` until it succeeds or has used its attempts, and saves the outcome. Later runs of the job return that outcome
@@ -82,8 +93,16 @@ impl Claimed {
             (None, earlier) => {
                 let max_attempts = max_attempts.or(history.step_attempts).unwrap_or(1);
                 let attempt = || {
-                    let doing = CURRENT_STEP.sync_scope(call.name.clone(), &mut function);
-                    async { Ok(self.encoded(name, &doing.await?)) }
+                    let doing =
+                        caught(|| CURRENT_STEP.sync_scope(call.name.clone(), &mut function));
+                    async {
+                        let mut doing = pin!(doing?);
+                        let ended = poll_fn(|context| {
+                            caught(|| doing.as_mut().poll(context))
+                                .unwrap_or_else(|it| Poll::Ready(Err(it)))
+                        });
+                        Ok(self.encoded(name, &ended.await?))
+                    }
                 };
                 call.execute(max_attempts, earlier, attempt).await?
             }
@@ -128,7 +147,7 @@ impl Call<'_> {
         let (job, (history, read_at)) = (self.job, self.job.history().await?);
         if let Some(error) = failed.as_ref().filter(|it| it.attempt < max_attempts) {
             let at = *read_at + Duration::from_millis(error.retry_in_ms.unwrap_or(0));
-            self.back_off(at, &error.message, None).await?;
+            self.back_off(at, Some(&error.message), None).await?;
         }
         loop {
             let is_over =
@@ -164,7 +183,7 @@ impl Call<'_> {
             if failure.is_release {
                 self.back_off(
                     after(failure.retry_in.unwrap_or_default()),
-                    "snoozed",
+                    None,
                     failure.pause_share_ms,
                 )
                 .await?;
@@ -214,7 +233,7 @@ impl Call<'_> {
         let pause_share_ms = pause_share_ms.filter(|_| self.job.share.is_some());
         if let Some(ms) = self.job.in_turn(saving).await? {
             let delay = Duration::from_millis(ms.max(pause_share_ms.unwrap_or(0)));
-            return self.back_off(after(delay), &error.message, pause_share_ms).await;
+            return self.back_off(after(delay), Some(&error.message), pause_share_ms).await;
         }
         // The error is unsaved, so a release would lose the count of attempts.
         let at =
@@ -226,15 +245,20 @@ impl Call<'_> {
     }
 
     /// Waits until a retry is due or the function has ended. If nothing else works, this or the open wait releases the job.
+    /// Without an error, it is a snooze.
     async fn back_off(
         &self,
         at: Instant,
-        error: &str,
+        error: Option<&str>,
         pause_share_ms: Option<u64>,
     ) -> Result<(), Failure> {
-        let (job, reason) = (self.job, format!("the step {}: {error}", self.name));
+        let (job, reason) =
+            (self.job, format!("the step {}: {}", self.name, error.unwrap_or("snoozed")));
         job.change(|state| {
-            state.retries.insert(self.name.clone(), StepRetry { at, reason, pause_share_ms });
+            state.retries.insert(
+                self.name.clone(),
+                StepRetry { at, reason, pause_share_ms, is_snooze: error.is_none() },
+            );
         });
         let idle = self.idle();
         let is_alone = |state: &RunState| state.working == 0 && state.open_wait.is_none();
@@ -265,8 +289,11 @@ impl Call<'_> {
     async fn admit(&self) -> Result<(), Failure> {
         let job = self.job;
         if job.is_draining() {
-            let (_held_back, _idle, deadline) =
-                (HeldBack::new(job), self.idle(), after(DRAIN_TIMEOUT));
+            let (_held_back, _idle, deadline) = (
+                Counted::new(job, |state| &mut state.held_back),
+                self.idle(),
+                after(DRAIN_TIMEOUT),
+            );
             loop {
                 job.until(deadline - Instant::now(), |state| state.working == 0).await;
                 let has_unsaved = job
@@ -283,21 +310,5 @@ impl Call<'_> {
             }
         }
         job.in_turn(|turn| async move { turn.job.check() }).await
-    }
-}
-
-/// Counts a step as held back until it is dropped.
-struct HeldBack<'job>(&'job Claimed);
-
-impl<'job> HeldBack<'job> {
-    fn new(job: &'job Claimed) -> Self {
-        job.change(|state| state.held_back += 1);
-        Self(job)
-    }
-}
-
-impl Drop for HeldBack<'_> {
-    fn drop(&mut self) {
-        self.0.change(|state| state.held_back -= 1);
     }
 }

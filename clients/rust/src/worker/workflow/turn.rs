@@ -13,11 +13,14 @@ use tokio::{
 };
 use tracing::Instrument as _;
 
-use super::run::suspended;
+use super::{
+    call::{is_marker, marker_of},
+    run::suspended,
+};
 use crate::{
     Answer, Claimed, Client, ClientError, Failure,
     calls::milliseconds,
-    queue::{StepName, WAIT_TIMEOUT_MS_MAX},
+    queue::{OutcomeKind, StepName, WAIT_TIMEOUT_MS_MAX},
     wire::{
         Code, ReleaseRequest, SaveRequest, SaveTarget, SavedError, SavedQuery, StartRequest,
         WorkflowSaveRequest, WorkflowSavedQuery, WorkflowStartRequest, WorkflowWaitRequest,
@@ -31,7 +34,7 @@ use crate::{
 /// The pause after a request that failed, or was refused in a shortage.
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// How long the function gets for its next calls before the job is released.
-pub(super) const SETTLE_TIME: Duration = Duration::from_millis(10);
+const SETTLE_TIME: Duration = Duration::from_millis(10);
 /// How long a job is released if the servers don't support workflows yet.
 const UPGRADE_DELAY: Duration = Duration::from_secs(30);
 
@@ -177,6 +180,14 @@ impl Turn {
                 Ok(history) => {
                     let Some(ms) = history.postpone_ms else {
                         self.outbox.checkpoint_number = history.number;
+                        job.change(|state| {
+                            let keys = history.order.iter().flatten();
+                            for key in keys.filter(|key| {
+                                !is_marker(&key.1) && !history.steps.contains_key(&marker_of(key))
+                            }) {
+                                state.order.push(key.clone());
+                            }
+                        });
                         _ = job.run().history.set((history, Instant::now()));
                         return Ok(());
                     };
@@ -201,6 +212,13 @@ impl Turn {
 
     /// Saves outcomes, or keeps them in a shortage.
     pub(super) async fn save(&mut self, entries: Vec<Entry>) -> Result<(), Failure> {
+        for entry in &entries {
+            if let Entry::Value(name, _) | Entry::Error(name, _) = entry
+                && !is_marker(name)
+            {
+                self.job.change(|state| state.order.push((OutcomeKind::Step, name.clone())));
+            }
+        }
         self.outbox.entries.extend(entries);
         self.flush(false).await.map(drop)
     }
@@ -287,7 +305,8 @@ impl Turn {
     ) -> Result<(), Failure> {
         let (retry, is_alone) =
             self.job.state(|it| (it.next_retry(), it.held_back == 0 && it.open_wait.is_none()));
-        let until_retry = retry.as_ref().filter(|_| is_alone).map(|it| ms_until(it.at));
+        let until_retry =
+            retry.as_ref().filter(|it| is_alone || it.is_snooze).map(|it| ms_until(it.at));
         self.send_release(ReleaseRequest {
             delay_ms: delay.map(milliseconds).or(until_retry),
             pause_share_ms: retry.as_ref().and_then(|it| it.pause_share_ms),

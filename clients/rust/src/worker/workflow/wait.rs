@@ -123,28 +123,13 @@ impl Claimed {
     }
 
     /// Replaces the job's steps and waits with `state`, and runs the function again from the top, like Temporal's continue-as-new.
-    /// Return the failure that this returns.
-    pub async fn restart<T: Serialize + DeserializeOwned>(&self, state: T) -> Failure {
-        let value =
-            match self.check_call("a restart").and_then(|()| self.encoded("the restart", &state)) {
-                Ok(value) => value,
-                Err(failure) => return failure,
-            };
-        drop(state);
-        self.end_calls().await;
-        let request = RestartRequest { work_id: self.work_id.clone(), token: self.token, value };
-        let restarting = self.in_turn(|mut turn| async move {
-            let job = &turn.job.clone();
-            job.check()?;
-            while job.write(|| job.api().restart(&request)).await?.is_none() {
-                if turn.flush(true).await? && job.is_draining() {
-                    turn.release(STOPPING, None).await?;
-                }
-                sleep(RETRY_DELAY).await;
-            }
-            Ok(())
-        });
-        self.abort(restarting.await.err().unwrap_or_else(suspended))
+    /// The function must return this failure.
+    #[must_use]
+    pub fn restart<T: Serialize + DeserializeOwned>(&self, state: &T) -> Failure {
+        let value = self.check_call("a restart").and_then(|()| self.encoded("the restart", state));
+        let noted = value
+            .map(|value| self.change(|run| (run.has_ended, run.restart) = (true, Some(value))));
+        noted.err().unwrap_or_else(suspended)
     }
 
     /// The value of the last [`Claimed::checkpoint`] or [`Claimed::restart`].
@@ -218,9 +203,9 @@ impl Turn {
             return Ok(None);
         }
         let (retry, held_back) = job.state(|state| (state.next_retry(), state.held_back));
-        // A wait would delay a step that is held back, and can't pause a share.
-        let needs_release =
-            held_back > 0 || retry.as_ref().is_some_and(|it| it.pause_share_ms.is_some());
+        // A wait would delay a step that is held back, can't pause a share, and may end before a snooze.
+        let needs_release = held_back > 0
+            || retry.as_ref().is_some_and(|it| it.is_snooze || it.pause_share_ms.is_some());
         let Awaited { deadline, sleep, topics, close } = awaited;
         let (work_id, timeout_ms) = (job.work_id.clone(), deadline.map(ms_until));
         let request =
@@ -246,12 +231,28 @@ impl Turn {
         }
         if end.is_some() {
             // The function gets time for its next call before another call releases the job.
-            job.change(|state| state.active_at = Some(Instant::now()));
+            job.change(|state| {
+                state.active_at = Some(Instant::now());
+                state.order.push((OutcomeKind::Wait, keeping.request.name.clone()));
+            });
             if self.has_unsaved() {
                 self.save(vec![Entry::Wait(keeping)]).await?;
             }
         }
         Ok(end)
+    }
+
+    pub(super) async fn restart(mut self, value: Box<RawValue>) -> Result<(), Failure> {
+        let job = &self.job.clone();
+        let request = RestartRequest { work_id: job.work_id.clone(), token: job.token, value };
+        job.check()?;
+        while job.write(|| job.api().restart(&request)).await?.is_none() {
+            if self.flush(true).await? && job.is_draining() {
+                self.release(STOPPING, None).await?;
+            }
+            sleep(RETRY_DELAY).await;
+        }
+        Err(suspended())
     }
 
     async fn checkpoint(mut self, value: Box<RawValue>) -> Result<(), Failure> {
