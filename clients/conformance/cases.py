@@ -32,7 +32,7 @@ def _grants(request: Message, response: Message) -> bool:
 def _ran_once(rig: Rig, *lines: str) -> None:
     for line in lines:
         rig.printed(line)
-        expect(len(rig.times(line)) == 1, f"the worker printed `{line}` {len(rig.times(line))} times")
+        expect(len(rig.times(line)) == 1, f"the worker printed `{line}` {len(rig.times(line))} times instead of once")
 
 
 def _suspended(rig: Rig, **payload: object) -> None:
@@ -59,7 +59,7 @@ def _claim(rig: Rig) -> None:
 @_case
 def _report(rig: Rig) -> None:
     """Report every outcome."""
-    value = {"text": 'é😀\u2028<&>"\\', "list": [1.5, None, True], "number": 2**53 - 1}
+    value = {"text": 'é😀\u2028<&>"\\', "list": [0.1 + 0.2, None, True], "number": 2**53 - 1}
     rig.add("a", "echo", {"value": value})
     rig.add("b", "fail", {"message": "on purpose"}, max_attempts=2, backoff={"initial_ms": 1})
     rig.start_worker()
@@ -103,13 +103,17 @@ def _deadline(rig: Rig) -> None:
         if request.calls("heartbeat") and b'"a"' in request.body:
             renewals.append(time.monotonic())
 
+    def on_response(request: Message, _: Message) -> None:
+        time.sleep(0.8 * request.calls("heartbeat"))  # A deadline must count from the request.
+        is_connected.wait(60)
+
     is_connected.set()
-    rig.proxy.on_request, rig.proxy.on_response = on_request, lambda *_: is_connected.wait(60)
+    rig.proxy.on_request, rig.proxy.on_response = on_request, on_response
     rig.add("a", "sleep", {"seconds": 100}, lease_ms=3000)
     rig.start_worker()
     rig.printed("start a")
     rig.until(lambda: len(renewals) >= 2, "the lease wasn't renewed")
-    time.sleep(0.1)
+    time.sleep(0.9)
     is_connected.clear()
     rig.callback(is_connected.set)
     late = rig.printed("stop a", 10) - (renewals[-1] + 3)
@@ -361,7 +365,7 @@ def _forget(rig: Rig) -> None:
     expect(rig.ended("a", "failed")["attempt"] == 1, "the job was retried after a step's final error")
     rig.call("POST /work/retry", work_id="a")
     rig.ended("a", "failed")
-    rig.until(lambda: len(rig.times("step a second")) == 2, "an operator's retry didn't run the failed step again", 5)
+    rig.until(lambda: len(rig.times("step a second")) == 2, "an operator's retry didn't run the failed step again (send `forget`)", 5)
     _ran_once(rig, "step a first")
 
 

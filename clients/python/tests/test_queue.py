@@ -169,8 +169,6 @@ def test_a_bad_job_spoils_no_other(server):
         client.add(float("nan"))
 
 
-# Situation: a program gets SIGTERM while it works on a job. Claim: it finishes that one, takes no other, and ends.
-@pytest.mark.usefixtures("capfd")
 # Situation: the only server dies while jobs are added, and comes back. Claim: no call fails.
 def test_a_restart_is_a_slow_call(tmp_path):
     with Server(tmp_path) as server, quorate.Client(server.address, access_token=server.token) as client:
