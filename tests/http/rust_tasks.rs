@@ -154,6 +154,21 @@ async fn restart_does_not_wait_for_a_call_that_is_not_polled() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn step_that_is_not_polled_does_not_keep_the_slot() {
+    let (result, _) = run(|job, effects| async move {
+        let mut hanging = pin!(effects.step(&job, "hangs"));
+        tokio::select! {
+            ended = &mut hanging => ended?,
+            ended = job.sleep("nap", NAP) => ended?,
+        }
+        // The child needs the only slot.
+        Ok(job.call("child", COUNT, &HashMap::new()).await?.into())
+    })
+    .await;
+    assert_eq!(result, Ok(json!(0)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn step_that_timed_out_stays_failed() {
     let ended = run(|job, effects| async move {
         let limit = if effects.0.lock().unwrap().is_empty() { NAP * 5 } else { TIMEOUT };

@@ -4,6 +4,7 @@
 //!   step, wait, children   what the function calls
 //!   call                   one call, from its first poll until its outcome is delivered or it is dropped
 //!   order                  which outcome is delivered next
+//!   parked                 steps that are no longer polled
 //!   run                    what the calls of one run share
 //!   turn                   the requests, one at a time
 //! ```
@@ -13,6 +14,7 @@
 mod call;
 mod children;
 mod order;
+mod parked;
 mod run;
 mod step;
 mod turn;

@@ -14,6 +14,7 @@ use tokio::{
 
 use super::{
     order::Order,
+    parked::Watched,
     turn::{Outbox, RETRY_DELAY},
 };
 use crate::{
@@ -38,6 +39,7 @@ pub(in crate::worker) struct Run {
 pub(super) struct RunState {
     pub(super) calls: Vec<CallRecord>,
     pub(super) order: Order,
+    pub(super) watched: Vec<Watched>,
     /// The number of running reads of children's outcomes.
     pub(super) reading: usize,
     /// The calls that have no outcome yet, and those of them that aren't waiting.

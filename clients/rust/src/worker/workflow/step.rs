@@ -53,7 +53,7 @@ impl Claimed {
         T: Serialize + DeserializeOwned,
         Doing: Future<Output = Result<T, Failure>>,
     {
-        self.run_step(name, None, function).await
+        self.watched(name, self.run_step(name, None, function)).await
     }
 
     /// Like [`Claimed::step`], with 1 to 1,000 attempts instead of the job's `max_attempts`.
@@ -72,7 +72,7 @@ impl Claimed {
                 self.misuse(format!("the step {name} must have 1 to {MAX_ATTEMPTS_MAX} attempts"))
             );
         }
-        self.run_step(name, Some(max_attempts), function).await
+        self.watched(name, self.run_step(name, Some(max_attempts), function)).await
     }
 
     async fn run_step<T, Doing>(

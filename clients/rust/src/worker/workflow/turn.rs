@@ -293,7 +293,7 @@ impl Turn {
             && self.job.state(|state| {
                 let is_due = state.held_back == 0
                     && state.next_retry().is_some_and(|it| it.at <= Instant::now());
-                state.pending > 0 && state.working == 0 && !is_due && !state.has_ended
+                state.pending > 0 && state.working <= state.parked() && !is_due && !state.has_ended
             }))
     }
 

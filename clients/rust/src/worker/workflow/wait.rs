@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     call::Call,
+    parked::CHECK_INTERVAL,
     run::suspended,
     step::STOPPING,
     turn::{Entry, RETRY_DELAY, Turn, after, ms_until},
@@ -171,8 +172,12 @@ impl Call<'_> {
         if let Some(earlier) = history.waits.get(&self.name).filter(|it| it.read) {
             return Ok(value_of(earlier.status, &earlier.value));
         }
-        let (job, _idle) = (self.job, self.idle());
+        let (job, _idle, mut checked_at) = (self.job, self.idle(), Instant::now());
         while !job.state(|state| state.has_ended) {
+            if checked_at.elapsed() >= CHECK_INTERVAL {
+                checked_at = Instant::now();
+                job.check_for_parked_steps();
+            }
             let (name, asked, was_idle) =
                 (self.name.clone(), awaited.clone(), job.state(|it| it.working == 0));
             if let Some(end) = job.in_turn(|turn| turn.ask(name, asked)).await? {
