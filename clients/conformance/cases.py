@@ -365,7 +365,9 @@ def _forget(rig: Rig) -> None:
     expect(rig.ended("a", "failed")["attempt"] == 1, "the job was retried after a step's final error")
     rig.call("POST /work/retry", work_id="a")
     rig.ended("a", "failed")
-    rig.until(lambda: len(rig.times("step a second")) == 2, "an operator's retry didn't run the failed step again (send `forget`)", 5)
+    rig.until(
+        lambda: len(rig.times("step a second")) == 2, "an operator's retry didn't run the failed step again (send `forget`)", 5
+    )
     _ran_once(rig, "step a first")
 
 

@@ -80,6 +80,11 @@ class Proxy:
                         claim = {"session": 1} | json.loads(request[1])  # See `end_leases`.
                         self._worker, request = claim["node_id"], (message(request[0].decode().splitlines()[0], claim), b"")
                         self.has_worker.set()
+                    elif b'"next":{' in request[1]:  # A report that also claims.
+                        report = json.loads(request[1])
+                        report["next"].setdefault("session", 1)
+                        head, _, body = message(request[0].decode().splitlines()[0], report).partition(b"\r\n\r\n")
+                        request = head + b"\r\n\r\n", body
                     if calls := self._calls(*request):
                         writer.write(await self._forward(request, calls, responses, upstream))
                         continue
@@ -117,7 +122,8 @@ class Proxy:
         (case, kind, fields), sent = calls[0], b"".join(request)
         if "shortage" in faults and (code := await self._rejection(case, kind, fields)):
             case.log(fields["token"], "rejected", fields.get("step") or fields["name"], "items" * bool(fields.get("items")))
-            return message(f"HTTP/1.1 {_STATUSES[code]}", {"error": "no space", "code": code, "retryable": True, "details": {}})
+            error = {"error": "no space", "code": code, "retryable": True, "applied": "no", "details": {}}
+            return message(f"HTTP/1.1 {_STATUSES[code]}", error)
         if "shortage" in faults and kind == "page":  # Only a prefix fits.
             sent = message("POST /work/children HTTP/1.1", fields | {"items": fields.get("items", [])[:1]})
         if case.fault.startswith("shortage") and kind == "release" and 4000 < fields.get("delay_ms", 0) <= 10_000:
