@@ -104,17 +104,19 @@ def wait_until(condition: Callable[[], Any], what: str, seconds: float = 60) -> 
 class Cluster:
     """Three voters, or one, with an empty queue. They end with the `with` block, and their data goes."""
 
-    def __init__(self, *, is_closed: bool = False, is_single: bool = False) -> None:
+    def __init__(self, *, is_closed: bool = False, is_single: bool = False, domain: str = "") -> None:
+        """With a `domain`, voter 1 is `n1.DOMAIN`, and a voter with an empty directory joins again by itself."""
+        self._hosts = {voter: f"n{voter}.{domain}" if domain else "127.0.0.1" for voter in VOTERS}
         self._numbers = VOTERS[:1] if is_single else VOTERS
         self._program = built("--bin", "queue", variable="QUEUE_BIN")
         self._home = tempfile.TemporaryDirectory(prefix="queue-bench-")
         self._voters: dict[int, subprocess.Popen[bytes]] = {}
-        self.address = ",".join(f"http://127.0.0.1:{PORT + voter}" for voter in self._numbers)
+        self.address = ",".join(f"http://{self._hosts[voter]}:{PORT + voter}" for voter in self._numbers)
         self.folder = Path(self._home.name)
         #: Of a closed cluster: the file with its CA, and a token for `admin`.
         self.authority, self.token = self.folder / "ca.pem", ""
         self._environment = dict(os.environ, QUEUE_ADDR=self.address)
-        self._is_closed = is_closed
+        self._is_closed, self._has_names = is_closed, bool(domain)
 
     @property
     def variables(self) -> dict[str, str]:
@@ -158,7 +160,8 @@ class Cluster:
     def start(self, voter: int) -> None:
         """Start a voter, and wait until it is ready to serve."""
         home = self.folder
-        peers = ",".join(f"127.0.0.1:{PORT + 100 + peer}" for peer in VOTERS)
+        peers = {peer: f"{self._hosts[peer]}:{PORT + 100 + peer}" for peer in VOTERS}
+        named = {"QUEUE_PEER_ADVERTISE": peers[voter], "QUEUE_HOST_NAMES": self._hosts[voter], "QUEUE_AUTO_JOIN": "true"}
         with (home / f"n{voter}.log").open("ab") as log:
             self._voters[voter] = subprocess.Popen(
                 [
@@ -166,9 +169,9 @@ class Cluster:
                     *(self._program, "serve", "--node-id", f"n{voter}", "--data-dir", str(home / f"n{voter}")),
                     *("--listen", f"127.0.0.1:{PORT + voter}", "--peer-listen", f"127.0.0.1:{PORT + 100 + voter}"),
                     *("--bootstrap-expect", str(len(self._numbers))),
-                    *(("--join", peers) if len(self._numbers) > 1 else ()),
+                    *(("--join", ",".join(peers.values())) if len(self._numbers) > 1 else ()),
                 ],
-                env=self._environment,
+                env=self._environment | (named if self._has_names else {}),
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
@@ -176,11 +179,11 @@ class Cluster:
         if len(self._voters) == len(self._numbers):
             wait_until(lambda: self._get(voter, "/ready"), f"voter {voter} is not ready")
 
-    def kill(self, voter: int) -> None:
-        """End a voter as a power cut would."""
+    def kill(self, voter: int, number: int = signal.SIGKILL) -> None:
+        """End a voter, by default as a power cut would."""
         killed = self._voters.pop(voter)
-        killed.kill()
-        killed.wait()
+        killed.send_signal(number)
+        killed.wait(60)
 
     def signal(self, voter: int, number: int) -> None:
         """Send a signal to a voter."""

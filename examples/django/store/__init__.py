@@ -1,0 +1,1 @@
+"""A shop in which every committed order is charged once, and is either shipped or refunded."""
