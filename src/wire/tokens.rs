@@ -22,7 +22,7 @@ const QUEUES_MAX: usize = 100;
 pub struct CreateTokenRequest {
     /// The token's name. No other token may have it.
     pub name: TokenName,
-    /// What the token allows: `read`, `add`, `claim`, `manage`, `work` or `admin`, or several of them.
+    /// What the token allows: `read`, `add`, `claim`, `manage`, `work`, `backup` or `admin`, or several of them.
     #[schemars(length(min = 1), extend("examples" = [["work"]]))]
     pub scopes: Vec<Scope>,
     /// The token expires after this time. Default: never.
