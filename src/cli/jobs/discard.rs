@@ -22,8 +22,8 @@ Examples:
   queue discard --queue mail --all
   queue discard --type thumbnail --ended-before 2d --dry-run
 
-`queue get` finds a deleted failed job for another hour; after that only `queue history` shows
-it.";
+A deleted job's payload isn't erased: `queue get` and `queue history` still find it in the
+archive.";
 
 /// Delete failed jobs; prints how many.
 #[derive(Debug, Args)]
