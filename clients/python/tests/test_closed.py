@@ -67,9 +67,8 @@ def test_an_open_cluster_requires_no_token(tmp_path, monkeypatch):
     with Server(tmp_path, is_closed=False) as server:
         with monkeypatch.context() as at_once:
             at_once.setattr(quorate._io.BlockingIO, "sleep", lambda *_: pytest.fail("the call is tried again"))
-            with pytest.raises(
-                quorate.Unreachable, match=r"doesn't use TLS, which a q1_ token requires\. Does the server have"
-            ):
+            message = r"^can't connect to https://\S+: the server doesn't use TLS, which a q1_ token requires\. Does the"
+            with pytest.raises(quorate.Unreachable, match=message):
                 quorate.Client(server.address, patience=30).add(1)
             with pytest.raises(quorate.Unreachable, match="doesn't use TLS"):
                 quorate.Client(server.address.replace("http:", "https:"), access_token="", patience=30).add(1)

@@ -201,7 +201,8 @@ export class ServerPool {
       ? "A server has responded, so the cluster may have no quorum: check `queue status`"
       : `${isLocal ? "Is `queue dev` running? " : ""}Check QUEUE_ADDR or \`addresses\``;
     const advice = last instanceof WrongServerError ? "" : `. ${hint}`;
-    return new Unreachable(`can't connect to ${this.shownUrls.join(", ")}: ${message}${advice}`);
+    const prefix = `${this.shownUrls.join(", ")}: `;
+    return new Unreachable(`can't connect to ${message.startsWith(prefix) ? "" : prefix}${message}${advice}`);
   }
 
   /** The one that responded last, or the next one that did not fail of late. */

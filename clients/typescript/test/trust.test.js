@@ -34,7 +34,7 @@ const FAULTS = {
     return [{ key: other.key, cert: other.own + own.tls.cert.replace(own.tls.own, "") }, {}, /isn't in the cluster|isn't accepted/];
   },
   "a proxy that ends HTTPS": () => [forLoopback({ issuer }), {}, /is from CN=Company, .* proxy terminate TLS there\? Set caFile/],
-  "a server without TLS": () => [undefined, {}, /doesn't speak TLS: it may be a server without the cluster key/],
+  "a server without TLS": () => [undefined, {}, /^can't connect to \S+: the server doesn't speak TLS: it may be a server without the cluster key/],
   "a clock far off": () => {
     const { tls, token } = cluster({ from: 2900 });
     return [tls, { accessToken: token }, /valid from 2900-.* but this machine's clock shows 2\d{3}-.*\. Set the clock$/];

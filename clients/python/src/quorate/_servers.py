@@ -119,6 +119,8 @@ class _Server:
         parts = urlsplit(url)
         assert parts.hostname
         self.url, self.host, self.named = url, parts.hostname, parts.netloc
+        #: The address in errors about TLS, which a token with a pin uses whatever the scheme says.
+        self._tls_url = parts._replace(scheme="https").geturl()
         #: The path below which a proxy has the server, or empty.
         self.prefix = parts.path
         self._trust, self._is_https = trust, parts.scheme == "https"
@@ -198,7 +200,7 @@ class _Server:
             try:
                 yield
             except ssl.SSLError as failed:
-                raise WrongServerError(f"{self.url}: {self._trust.explain_failure(failed, token)}") from failed
+                raise WrongServerError(f"{self._tls_url}: {self._trust.explain_failure(failed, token)}") from failed
         except OSError as failed:
             self._failure = monotonic(), token.pin, copy(failed)
             raise
@@ -225,15 +227,14 @@ class _Server:
             return
         if response.status == 200 and b"CERTIFICATE" in response.body:
             raise WrongServerError(
-                f"{self.url} isn't a server of the cluster that the access token belongs to."
+                f"{self._tls_url}: it isn't a server of the cluster that the access token belongs to."
                 " If the cluster key was changed, the token needs the new pin: `queue token repin`"
             )
         message = f"GET {_pins.PATH} returned {_described(response)}"
         if response.status in _PROXY_STATUSES:
             raise HandshakeError(message)
-        raise WrongServerError(
-            f"{self.url} doesn't send the cluster's CA: {message}. {self.prefix_advice(response) or _pins.PROXY_ADVICE}"
-        )
+        advice = self.prefix_advice(response) or _pins.PROXY_ADVICE
+        raise WrongServerError(f"{self._tls_url}: it doesn't send the cluster's CA: {message}. {advice}")
 
     async def _open(self, io: IOBackend, tls: TlsOptions | None, *, is_optional: bool = False) -> Connection:
         if self._host.prepare(has_tls=tls is not None):
@@ -393,9 +394,8 @@ class ServerPool:
         advice = "; is `queue dev` or your cluster running, and is QUEUE_ADDR set to it?"
         if any(it.responded_at > max(begun, monotonic() - _FAILURE_COOLDOWN) for it in self._servers):
             advice = "; a server has responded, so the cluster may have no quorum: check `queue status`"
-        return Unreachable(
-            f"can't connect to {urls}: {last or 'timed out'}{'' if isinstance(last, WrongServerError) else advice}"
-        )
+        cause = str(last or "timed out").removeprefix(f"{urls}: ")
+        return Unreachable(f"can't connect to {urls}: {cause}{'' if isinstance(last, WrongServerError) else advice}")
 
     def _next(self, now: float) -> _Server:
         """Return the one that responded last, or the next one that hasn't failed of late."""

@@ -94,7 +94,7 @@ export function connectionFailure(url: URL, error: NodeJS.ErrnoException, pin: s
   if (error.name === "AbortError") return new NotSentError(`no connection: ${String(error.cause)}`);
   if (/wrong.version.number|packet.length.too.long/i.test(error.message)) {
     const cause = "it may be a server without the cluster key, or a proxy's HTTP port";
-    return new WrongServerError(`${url.origin} doesn't speak TLS: ${cause}. A token that begins with q1_ is only sent over TLS`);
+    return new WrongServerError(`${url.origin}: the server doesn't speak TLS: ${cause}. A q1_ token is only sent over TLS`);
   }
   // Node has no message for a name whose addresses all failed.
   const tried = error instanceof AggregateError ? (error.errors as Error[]).map(({ message }) => message) : [];
