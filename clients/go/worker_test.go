@@ -230,3 +230,29 @@ func TestReadmeProgramRunsOutsideTheCheckout(t *testing.T) {
 	cmd.Env = append(os.Environ(), "QUEUE_ADDR="+quoratetest.ServerAddr(t), "QUEUE_ACCESS_TOKEN=", "QUEUE_ACCESS_TOKEN_FILE=")
 	equal(t, string(must(cmd.Output())), "sent to ann@example.org\n")
 }
+
+func TestSkippedHandlerCompletesNothing(t *testing.T) {
+	ctx, client := setUp(t)
+	skip := func(context.Context, *quorate.JobInfo, func(context.Context) error) error { return nil }
+	config := quorate.WorkerConfig{Middleware: []quorate.Middleware{skip}}
+	task := work(t, client, config, func(context.Context, *quorate.Job[any]) (any, error) { return nil, nil })
+	if _, err := must(task.Add(ctx, client, nil)).Result(ctx); !strings.Contains(fmt.Sprint(err), "without calling the handler") {
+		t.Error(err)
+	}
+}
+
+func TestGoexitInAStepFailsTheJob(t *testing.T) {
+	ctx, client := setUp(t)
+	task := work(t, client, quorate.WorkerConfig{}, func(ctx context.Context, _ *quorate.Job[any]) (any, error) {
+		done := make(chan struct{})
+		go func() {
+			defer close(done)
+			_ = quorate.Exec(ctx, "exit", func(context.Context) error { runtime.Goexit(); return nil })
+		}()
+		<-done
+		return nil, nil
+	})
+	if _, err := must(task.Add(ctx, client, nil)).Result(ctx); !strings.Contains(fmt.Sprint(err), "step exit called runtime.Goexit") {
+		t.Error(err)
+	}
+}
