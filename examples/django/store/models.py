@@ -6,9 +6,11 @@ from django.db import models
 class Order(models.Model):
     """An order. Its state is `new`, `awaiting approval` or `closed`."""
 
+    key = models.CharField(unique=True)
     items = models.JSONField()
     job = models.CharField()
     state = models.CharField(default="new")
+    is_approved = models.BooleanField(default=False)
 
 
 class Payment(models.Model):
@@ -20,7 +22,7 @@ class Payment(models.Model):
 
 
 class Shipment(models.Model):
-    """The carrier's record of an order. It has labels once the carrier has accepted it."""
+    """The carrier's record of an order. It has labels once the parcel is on its way."""
 
     order = models.BigIntegerField(unique=True)
     labels = models.JSONField(null=True)

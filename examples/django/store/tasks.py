@@ -1,4 +1,4 @@
-"""The workflow of an order. With Django 6, you can import from `django.tasks` instead."""
+"""The workflow of an order. With Django 6.1, you can import from `django.tasks` instead."""
 
 import json
 from typing import Any
@@ -20,10 +20,10 @@ def post(path: str, key: str, **body: object) -> Any:
         return json.load(response)
 
 
-def ship(order_id: int, labels: list[str]) -> None:
-    """Only a clear rejection ends this step: after a timeout, the parcel may be on its way."""
-    if not post("/carrier", str(order_id), order=order_id, labels=labels)["accepted"]:
-        raise quorate.Refuse("the carrier has rejected the parcel")
+def book_pickup(order_id: int) -> None:
+    """Ask the carrier for a pickup. A booking alone ships nothing."""
+    if not post("/pickups", f"{order_id}/pickup", order=order_id)["accepted"]:
+        raise quorate.Refuse("the carrier has no van")
 
 
 def set_state(order_id: int, state: str) -> None:
@@ -37,13 +37,17 @@ def fulfil(order_id: int, items: list[str]) -> None:
     job, cents = quorate.current_job(), 100 * len(items)
     assert isinstance(job, quorate.Claimed)
     job.step("charge", post, "/payments", f"{job.id}/charge", order=order_id, cents=cents)
-    children = [{"queue": "labels", "type": "label", "payload": {"order": order_id, "item": it}} for it in items]
-    labels = list(job.gather("labels", children).results())
-    job.step("ask", set_state, order_id, "awaiting approval")
-    job.wait_for("approval")
+    label = {"queue": "labels", "type": "label", "retry_for": 1800}
+    children = [label | {"payload": {"order": order_id, "item": it}} for it in items]
     try:
-        job.step("ship", ship, order_id, labels)
-    except quorate.Refuse:  # This includes `StepFailed`.
+        labels = list(job.gather("labels", children).results())
+        job.step("ask", set_state, order_id, "awaiting approval")
+        job.wait_for("approval", timeout=86_400)
+        job.step("book", book_pickup, order_id)
+    except (quorate.Refuse, quorate.WaitTimedOut):  # `Refuse` includes `StepFailed` and `ChildFailed`.
         job.step("refund", post, "/payments", f"{job.id}/refund", order=order_id, cents=-cents)
         job.sleep("settlement", 2)
+    else:
+        # After a timeout, the parcel may be on its way. So a failure here refunds nothing: it fails the job, for `queue retry`.
+        job.step("ship", post, "/shipments", f"{job.id}/ship", order=order_id, labels=labels)
     job.step("close", set_state, order_id, "closed")

@@ -1,10 +1,11 @@
-"""The shop's views, and those of its mock partners."""
+"""The shop's views, and those of its mock partners. A real shop would add authentication and CSRF protection."""
 
 import json
 
 from django.db import transaction
 from django.http import HttpRequest, JsonResponse
 from django.urls import path
+from django.views.decorators.http import require_POST
 
 import quorate.django
 
@@ -13,11 +14,15 @@ from .tasks import fulfil
 
 
 def place(request: HttpRequest) -> JsonResponse:
-    """Create an order and its job in one transaction."""
+    """Create an order and its job in one transaction. The form's `key` makes a repeated request harmless."""
+    key, items = request.POST.get("key"), request.POST.getlist("item")
+    if not key or not items:
+        return JsonResponse({"error": "an order needs a key and an item"}, status=400)
     with transaction.atomic():
-        order = Order.objects.create(items=request.POST.getlist("item"))
-        order.job = fulfil.enqueue(order.pk, order.items).id
-        order.save()
+        order, is_new = Order.objects.get_or_create(key=key, defaults={"items": items})
+        if is_new:
+            order.job = fulfil.enqueue(order.pk, items).id
+            order.save()
         if "unicorn" in order.items:
             transaction.set_rollback(True)
             return JsonResponse({"error": "out of stock"}, status=409)
@@ -26,7 +31,9 @@ def place(request: HttpRequest) -> JsonResponse:
 
 def approve(_: HttpRequest, id: int) -> JsonResponse:
     """Let an order ship. Repeating the signal has no effect."""
-    quorate.django.get_app().client.signal(Order.objects.get(pk=id, state="awaiting approval").job, "approval", True)
+    if not Order.objects.filter(pk=id, state="awaiting approval").update(is_approved=True):
+        return JsonResponse({"error": "the order isn't awaiting approval"}, status=409)
+    quorate.django.get_app().client.signal(Order.objects.get(pk=id).job, "approval", True)
     return JsonResponse({})
 
 
@@ -36,14 +43,18 @@ def pay(request: HttpRequest) -> JsonResponse:
     return JsonResponse({})
 
 
-def carry(request: HttpRequest) -> JsonResponse:
-    """Mock a carrier that rejects every fifth order, but would accept it at a second request."""
+def book(request: HttpRequest) -> JsonResponse:
+    """Mock a carrier that has no van for every fifth order, but would have one at a second request."""
+    shipment, is_first = Shipment.objects.get_or_create(order=json.loads(request.body)["order"])
+    return JsonResponse({"accepted": not (is_first and shipment.order % 5 == 0)})
+
+
+def ship(request: HttpRequest) -> JsonResponse:
+    """Mock the carrier's pickup of a parcel."""
     body = json.loads(request.body)
-    shipment, is_first = Shipment.objects.get_or_create(order=body["order"])
-    if is_accepted := not (is_first and shipment.order % 5 == 0):
-        shipment.labels = body["labels"]
-        shipment.save()
-    return JsonResponse({"accepted": is_accepted})
+    Shipment.objects.filter(order=body["order"]).update(labels=body["labels"])
+    return JsonResponse({})
 
 
-urlpatterns = [path("orders", place), path("orders/<int:id>/approve", approve), path("payments", pay), path("carrier", carry)]
+VIEWS = {"orders": place, "orders/<int:id>/approve": approve, "payments": pay, "pickups": book, "shipments": ship}
+urlpatterns = [path(route, require_POST(view)) for route, view in VIEWS.items()]
