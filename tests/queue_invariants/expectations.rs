@@ -153,6 +153,12 @@ pub(crate) struct Saved {
     pub(crate) retention: Retention,
 }
 
+impl Saved {
+    fn outlasts_retry(&self) -> bool {
+        ![Retention::UnhandledError, Retention::PendingRetry].contains(&self.retention)
+    }
+}
+
 /// What undoes a save, apart from the job's completion.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Retention {
@@ -160,6 +166,8 @@ pub(crate) enum Retention {
     Usual,
     /// Also any other retry, and the move to a dead-letter queue.
     UnhandledError,
+    /// Also a `replace`.
+    PendingRetry,
     /// Only a retry that forgets.
     UnreadSignal,
     /// Only the next checkpoint or restart.
@@ -236,6 +244,11 @@ impl Job {
         !self.saved.is_empty() || !self.messages.is_empty()
     }
 
+    fn has_progress(&self) -> bool {
+        !self.messages.is_empty()
+            || self.saved.iter().any(|it| it.retention != Retention::PendingRetry)
+    }
+
     fn is_leased(&self) -> bool {
         matches!(self.state, JobState::Claimed | JobState::Running)
     }
@@ -296,7 +309,7 @@ impl Job {
         self.facts
             .retain(|it| ![Fact::Final, Fact::Replaced, Fact::Refused, Fact::Unsaved].contains(it));
         self.facts.insert(Fact::Requeued);
-        self.saved.retain(|it| it.retention != Retention::UnhandledError);
+        self.saved.retain(Saved::outlasts_retry);
         self.source.take_if(|_| self.queue != Queue::Dead);
         (self.attempts, self.not_before, self.unstarted) = (0, 0, vec![self.deadline()]);
         self.make_due(now, now);
@@ -452,7 +465,7 @@ impl Expectations {
                 {
                     not_before = not_before.max(job.not_before);
                     job.facts.extend(
-                        (job.add.job.id != *id && !job.has_saved()).then_some(Fact::Replaced),
+                        (job.add.job.id != *id && !job.has_progress()).then_some(Fact::Replaced),
                     );
                 }
             }
@@ -581,7 +594,7 @@ impl Expectations {
         let newest = &mut self.queues[job.queue as usize].newest_claimed;
         let is_exempt = !job.add.has_key() || job.is(Fact::Requeued);
         let holds = serial == job.serial
-            && (serial >= *newest || is_exempt || has_dependents || job.has_saved());
+            && (serial >= *newest || is_exempt || has_dependents || job.has_progress());
         if job.is_replacement && !is_exempt {
             *newest = serial.max(*newest);
         }
@@ -661,7 +674,7 @@ impl Expectations {
         job.facts.extend(has_ended.then_some(Fact::Ended));
         if has_moved {
             job.source = Some(job.queue);
-            job.saved.retain(|it| it.retention != Retention::UnhandledError);
+            job.saved.retain(Saved::outlasts_retry);
             job.effects.insert(Feature::DeadLetters);
             job.reopen_sets();
         }

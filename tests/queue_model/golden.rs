@@ -593,7 +593,7 @@ fn rules_make_of_a_history_what_each_version_made() {
     );
     assert_eq!(
         made_of_a_history(8, true),
-        (156_996, 9_651_763_719_254_466_144),
+        (156_956, 339_237_545_074_826_044),
         "version 8: {CHANGED}"
     );
     assert_eq!(

@@ -99,6 +99,7 @@ pub(crate) enum Rule {
     FailedJobsKeepPeriods,
     IdsKeepDeadlines,
     IdsLeaveByDeadline,
+    TombstonesAreSteps,
     GoneDependenciesRefuse,
     AddsRepeatAfterMove,
     MarkNamesFirstSource,
@@ -173,6 +174,7 @@ pub(crate) enum Rule {
     AnnouncementsLeaveSpace,
     StopsApart,
     FilterByStepRetry,
+    StepRetriesAreSuperseded,
     ViewsHavePresentLimit,
     UnsavedJobsFailInPlace,
     InterruptionsAreFree,
@@ -268,6 +270,7 @@ pub(crate) enum Rule {
     PagesBackOff,
     AgeAfterPageBackoff,
     ShortageCutsRowErrors,
+    LostChildrenHaveErrors,
 }
 
 const RULES: [Rule; 39] = [
@@ -433,11 +436,12 @@ const RULES_OF_RESUMING: [Rule; 25] = [
 ];
 
 /// The rules of version 8.
-const RULES_SINCE_8: [Rule; 17] = [
+const RULES_SINCE_8: [Rule; 18] = [
     Rule::IdsAreShortenedOnRequest,
     Rule::FailedJobsKeepPeriods,
     Rule::IdsKeepDeadlines,
     Rule::IdsLeaveByDeadline,
+    Rule::TombstonesAreSteps,
     Rule::LargestQueueLosesLetters,
     Rule::FirstAddDecides,
     Rule::RetriesKeepDelays,
@@ -517,7 +521,7 @@ const RULES_OF_WORKFLOWS: [Rule; 59] = [
 ];
 
 /// The rules that runs with child sets notice, by the bug that ignoring them plants.
-const RULES_OF_CHILDREN: [Rule; 31] = [
+const RULES_OF_CHILDREN: [Rule; 32] = [
     // An early callback.
     Rule::CancelsPrecedeCallbacks,
     Rule::RetrySweepsHoldWaits,
@@ -556,6 +560,7 @@ const RULES_OF_CHILDREN: [Rule; 31] = [
     Rule::PagesBackOff,
     Rule::AgeAfterPageBackoff,
     Rule::ShortageCutsRowErrors,
+    Rule::LostChildrenHaveErrors,
 ];
 
 /// Within so many seeds each has to be noticed.

@@ -85,7 +85,7 @@ fn seeds_of(version: u32) -> Range<u64> {
         5 => (11_000, 3 * SEEDS),
         6 => (16_000, 4 * SEEDS / 5),
         7 => (21_000, 4 * SEEDS / 5),
-        8 => (26_000, 7 * SEEDS / 5),
+        8 => (26_000, 9 * SEEDS / 5),
         _ => panic!("choose seeds for version {version}"),
     };
     first..first + count

@@ -6,7 +6,7 @@ use std::{
 };
 
 use crate::{
-    ChildRow, Family, JobNumber, QueueName, SetId, State, WorkType,
+    ChildRow, Family, JobNumber, QueueName, SetId, State, Token, WorkType,
     model::{
         children::{ChildSet, LARGE_SET_BYTES, RowKey, Sweep},
         saved::push,
@@ -36,6 +36,11 @@ impl ChildSet {
 
     pub(crate) fn is_sweeping(&self) -> bool {
         self.sweep.is_some() && !self.is_cancelling()
+    }
+
+    /// Whether a retry of the parent makes the set unread, if this was the parent's last attempt.
+    pub(crate) fn is_reopened_after(&self, last: Option<Token>) -> bool {
+        !self.is_read || self.unhandled_in.is_some_and(|token| Some(token) == last)
     }
 
     fn is_open(&self) -> bool {

@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use crate::{
-    CHILD_ERROR_BYTES, Change, Job, JobNumber, JobState, Rejection, SET_RESULT_BYTES_MAX,
-    SavedRefusal, SetId, State, StepName, Token, WaitStatus,
+    AttemptEnd, CHILD_ERROR_BYTES, Change, Job, JobNumber, JobState, Rejection,
+    SET_RESULT_BYTES_MAX, SavedRefusal, SetId, State, StepName, Token, WaitStatus,
     jobs::shortage::SHORT_ERROR_BYTES,
     model::{
         children::{ChildSet, RowKey, Sweep},
@@ -19,6 +19,14 @@ use crate::{
     },
     read::query::error_of,
 };
+
+/// The error of a child that no worker could report.
+const LOST: &str = "its last attempt timed out or lost its worker";
+
+fn was_lost(job: &Job) -> bool {
+    let end = job.attempts.last().and_then(|attempt| attempt.ended.as_ref());
+    end.is_some_and(|end| matches!(end.how, AttemptEnd::Expired | AttemptEnd::WorkerDown))
+}
 
 impl State {
     /// A parent's set with this name.
@@ -54,6 +62,7 @@ impl State {
         let error_bytes = if self.is_short { SHORT_ERROR_BYTES } else { CHILD_ERROR_BYTES };
         let mut text = match end {
             Some(EndState::Completed) => job.report().and_then(|report| report.result.clone()),
+            Some(EndState::Failed) if was_lost(job) => Some(Bytes::from_static(LOST.as_bytes())),
             Some(EndState::Failed) => error_of(job).map(|error| {
                 Bytes::copy_from_slice(error[..error.floor_char_boundary(error_bytes)].as_bytes())
             }),
@@ -151,7 +160,9 @@ impl State {
         let (last, runs) = (job.last_token(), job.dead_letter_of().is_none());
         let (mut reopened, now) = (Vec::new(), self.clock);
         self.edit_sets(parent, |set| {
-            if set.unhandled_in.take().is_some_and(|token| Some(token) == last) || !set.is_read {
+            let is_reopened = set.is_reopened_after(last);
+            set.unhandled_in = None;
+            if is_reopened {
                 (set.is_read, set.paged_at) = (false, now);
                 if runs {
                     // An unfinished child may be purged, and not cleared yet.

@@ -20,11 +20,11 @@ impl State {
     }
 
     /// Takes steps until there is nothing to do or none is left. Since version 7, each dependency of a job that ends or
-    /// leaves counts, too.
+    /// leaves counts, too. Since version 8, so does a new tombstone: with random ids, it misses the cache in two large indexes.
     #[inline]
     pub(crate) fn take_steps(&mut self, left: &mut u32, mut step: impl FnMut(&mut Self) -> bool) {
         while *left > 0 {
-            let dependencies = self.indexes.needed.total;
+            let (dependencies, tombstones) = (self.indexes.needed.total, self.tombstones.len());
             if !step(self) {
                 return;
             }
@@ -32,6 +32,9 @@ impl State {
             if self.version >= Version::SEVENTH {
                 let ended = dependencies.saturating_sub(self.indexes.needed.total);
                 *left = left.saturating_sub(u32::try_from(ended).unwrap_or(u32::MAX));
+            }
+            if self.version >= Version::EIGHTH && self.tombstones.len() > tombstones {
+                *left = left.saturating_sub(1);
             }
         }
     }

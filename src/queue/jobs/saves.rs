@@ -271,13 +271,16 @@ impl State {
         }
     }
 
-    /// Edits what a job has saved. A job that a `replace` has superseded gets its key back.
+    /// Edits what a job has saved. With its first progress, a job that a `replace` has superseded gets its key back.
     pub(crate) fn edit_saved(&mut self, number: JobNumber, edit: impl FnOnce(&mut SavedState)) {
-        self.mark(number, |marks| marks.is_superseded = false);
         self.edit_holds(number, |holds| {
             edit(Arc::make_mut(holds.saved.get_or_insert_default()));
             holds.saved.take_if(|it| it.is_empty());
         });
+        let job = self.job_numbered(number);
+        if job.marks().is_superseded && job.has_progress() {
+            self.mark(number, |marks| marks.is_superseded = false);
+        }
     }
 }
 

@@ -31,7 +31,7 @@ impl State {
         jobs.sort_unstable();
         let not_before =
             jobs.iter().filter_map(|job| self.job_numbered(*job).holds()?.not_before).max();
-        jobs.retain(|job| Some(*job) != into && self.job_numbered(*job).saved().is_none());
+        jobs.retain(|job| Some(*job) != into && !self.job_numbered(*job).has_progress());
         for number in jobs {
             self.mark(number, |marks| marks.is_superseded = true);
             let job = self.job_numbered(number);

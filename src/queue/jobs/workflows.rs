@@ -29,6 +29,16 @@ impl Job {
         self.last_attempt_has(AttemptFlags::UNSAVED) && self.state() != JobState::Completed
     }
 
+    /// Whether the job has saved more than the errors of steps that will run again.
+    pub(crate) fn has_progress(&self) -> bool {
+        let Some(saved) = self.saved() else { return false };
+        let WorkflowState { errors, messages, keys, restarts, dropped_messages, .. } =
+            saved.workflow();
+        !(saved.steps.is_empty() && saved.waits.is_empty() && saved.checkpoint.is_none())
+            || !(messages.is_empty() && keys.is_empty() && restarts + dropped_messages == 0)
+            || errors.iter().any(|error| error.retry_at.is_none())
+    }
+
     /// Whether the job's delay may be a step's backoff. It isn't once an operator has chosen the delay.
     pub(crate) fn has_step_to_retry(&self) -> bool {
         self.has_step_backoff_at(ClockMs::default())

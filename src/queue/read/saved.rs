@@ -113,6 +113,17 @@ impl SavedView {
         self.family.as_ref()?.live().next_back().map(|set| (&set.name, set.counts))
     }
 
+    /// Whether a retry of the job would retry the unsuccessful children of its newest set.
+    pub fn retries_children(&self) -> bool {
+        let set = self.family.as_ref().and_then(|family| family.live().next_back());
+        set.is_some_and(|set| set.is_reopened_after(self.last_token))
+    }
+
+    /// Whether the job is a batch.
+    pub fn is_batch(&self) -> bool {
+        self.family.as_ref().is_some_and(|family| family.is_batch)
+    }
+
     /// How often the job has restarted.
     pub fn restarts(&self) -> u64 {
         self.workflow().restarts

@@ -53,10 +53,13 @@ impl Run {
         let (now, job) = (self.users.now, &mut self.users.jobs[position]);
         job.effects.insert(Feature::StepErrors);
         let retention = match after {
-            AfterError::Retry(_) | AfterError::Raise => Retention::UnhandledError,
+            AfterError::Retry(_) => Retention::PendingRetry,
+            AfterError::Raise => Retention::UnhandledError,
             AfterError::Handle | AfterError::LoseHandler(_) => Retention::Usual,
         };
+        let stays_replaced = job.is(Fact::Replaced) && retry_in_ms.is_some();
         *job.saved_last(name) = Saved { name, value: Some(value), timeout_at: None, retention };
+        job.facts.extend(stays_replaced.then_some(Fact::Replaced));
         match retry_in_ms {
             Some(ms) => job.make_due(now + ms, now),
             None => job.advance(now),

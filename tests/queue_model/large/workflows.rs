@@ -1,8 +1,9 @@
-//! The limits of a job's saved values, its signals and its mailbox.
+//! The limits of a job's saved values, its signals and its mailbox, and rare orders of its calls.
 
 use queue::{
-    ClockMs, Command, Entry, LeaseRef, Limits, SAVED_VALUE_BYTES_MAX, Save, SaveTarget,
-    SendMessage, Signal, Stamp, StepFailure, StepName, Token, Version, Wait, WallMs, WorkflowWait,
+    AddUnique, ClockMs, Command, Entry, LeaseRef, Limits, OnDuplicate, Release,
+    SAVED_VALUE_BYTES_MAX, Save, SaveTarget, SendMessage, Signal, Stamp, StepFailure, StepName,
+    Token, Version, Wait, WallMs, WorkflowWait,
 };
 
 use super::{claim, id, jobs};
@@ -122,5 +123,26 @@ fn a_received_message_counts_like_a_step_even_if_it_came_as_a_signal() {
     for input in [send(0, 0, 1), signal(0, 1)] {
         let fill = (0..4).map(|it| outcome(it, SAVED_VALUE_BYTES_MAX));
         check(&[Rule::ReadMessagesCount], fill.chain([input, receive(0)]));
+    }
+}
+
+#[test]
+fn replace_supersedes_a_job_whose_only_step_awaits_a_retry() {
+    let replace = |number| {
+        let add = jobs(1, |_, job, _| {
+            job.id = id(number);
+            job.tags.insert("unique".into(), "k".into());
+        });
+        Command::AddUnique(Box::new(AddUnique { add, modes: vec![Some(OnDuplicate::Replace)] }))
+    };
+    let (name, kind) = (name(0), "Declined".into());
+    let failure = StepFailure { name, kind, attempt: 1, is_final: false, retry_in_ms: None };
+    let target = SaveTarget::StepError(failure);
+    let error = Command::Save(Box::new(Save { holding: holding(), target, value: "1".into() }));
+    let release = Command::Release(Release { holding: holding(), delay_ms: 60_000 });
+    let mut commands = [replace(0), claim("a", 1), error, replace(1), release];
+    for _ in ["the error comes first", "the add comes first"] {
+        super::check(Rule::StepRetriesAreSuperseded, &commands);
+        commands.swap(2, 3);
     }
 }

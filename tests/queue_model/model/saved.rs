@@ -110,6 +110,13 @@ impl Model {
         job.used > 0 || !job.saved.is_empty() && self.follows(Rule::SavedJobsHaveStarted)
     }
 
+    /// Whether a job has saved something that a `replace` must not discard.
+    pub(super) fn has_progress(&self, at: usize) -> bool {
+        let is_retry = |item: &Item| matches!(item, Item::Error(it) if !it.failure.is_final);
+        let retries_count = self.ignores(Rule::StepRetriesAreSuperseded);
+        self.jobs[at].saved.iter().any(|item| retries_count || !is_retry(item))
+    }
+
     pub(super) fn refuse<T>(&self, at: usize, reason: SavedRefusal) -> Result<T, Rejection> {
         let job = &self.jobs[at];
         Err(Rejection::Saved { job: job.new.id.clone(), state: job.state_seen(), reason })
@@ -168,7 +175,8 @@ impl Model {
 
     pub(super) fn keep(&mut self, at: usize, item: Item) {
         self.jobs[at].saved.push(item);
-        if self.jobs[at].marks.is_superseded && self.follows(Rule::SavingEndsSuperseding) {
+        let is_spared = self.has_progress(at) && self.follows(Rule::SavingEndsSuperseding);
+        if self.jobs[at].marks.is_superseded && is_spared {
             self.encounter("superseded job saves, and stays");
             self.jobs[at].marks.is_superseded = false;
         }

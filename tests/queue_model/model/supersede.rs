@@ -18,7 +18,7 @@ impl Model {
         older.sort_unstable();
         let not_before = older.iter().filter_map(|at| self.jobs[*at].not_before).max();
         for at in older.into_iter().filter(|at| Some(*at) != except) {
-            if !self.jobs[at].saved.is_empty() && self.follows(Rule::SavedJobsOutliveReplace) {
+            if self.has_progress(at) && self.follows(Rule::SavedJobsOutliveReplace) {
                 self.encounter("job with saved values outlives a replace");
                 continue;
             }

@@ -34,13 +34,14 @@ impl Model {
                 .sum()
         };
         while *left > 0 {
-            let before = dependencies(self);
+            let (before, graves) = (dependencies(self), self.graves.len());
             if !step(self) {
                 return;
             }
             let ended = u32::try_from(before - dependencies(self)).unwrap();
             self.encounter_if(*left > 1 && ended >= *left - 1, "dependencies use up the steps");
-            *left = left.saturating_sub(1 + ended);
+            let is_double = self.follows_8(Rule::TombstonesAreSteps) && self.graves.len() > graves;
+            *left = left.saturating_sub(1 + ended + u32::from(is_double));
         }
     }
 

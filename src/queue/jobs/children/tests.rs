@@ -184,6 +184,17 @@ fn reason(result: Result<CommandReply, Rejection>) -> SavedRefusal {
 }
 
 #[test]
+fn a_child_that_loses_its_last_lease_has_an_error() {
+    let mut bench = waiting(1);
+    while bench.state_of("c0") != Failed {
+        bench.claim_in("kids");
+        bench.pass(60_000);
+    }
+    let error = bench.rows().remove(0).error;
+    assert_eq!(error.as_deref(), Some("its last attempt timed out or lost its worker"));
+}
+
+#[test]
 fn rows_follow_their_jobs_and_outlast_them() {
     let mut bench = waiting(3);
     bench.succeed("7");

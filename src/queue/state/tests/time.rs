@@ -1,6 +1,7 @@
 //! Leases, delays and backoff: the effects of time (S7, S9, S10).
 
 use super::*;
+use crate::Version;
 
 #[test]
 fn expired_lease_returns_job_at_once_with_next_token() {
@@ -77,6 +78,22 @@ fn expiries_beyond_the_step_limit_are_left_to_later_entries() {
     bench.pass(0);
     assert!(!bench.state.deadlines().is_behind);
     assert_eq!(bench.state_of("3"), JobState::Pending);
+}
+
+#[test]
+fn new_tombstone_takes_two_steps_from_version_8() {
+    for (version, tombstones) in [(Version::SEVENTH, 4), (Version::EIGHTH, 2)] {
+        let mut bench = Fixture::with_limits(Limits { steps_max: 4, ..Limits::default() });
+        bench.run(Command::Switch(version)).unwrap();
+        for id in ["1", "2", "3", "4", "5"] {
+            bench.add(job(id)).unwrap();
+            let grant = bench.claim();
+            bench.complete(&grant).unwrap();
+        }
+        bench.pass(Limits::default().retention_ms);
+        assert_eq!(bench.state.totals().tombstones, tombstones);
+        assert!(bench.state.deadlines().is_behind);
+    }
 }
 
 #[test]
