@@ -57,6 +57,23 @@ async fn a_parent_gets_its_results_in_order_with_its_wait() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn why_advises_a_retry_only_if_that_reruns_the_children() {
+    for (forget, advice) in
+        [(json!(["c"]), "`queue retry j --from c` starts"), (json!([]), "a retry replays it")]
+    {
+        let (site, work) = started().await;
+        site.settle("children", &work, json!({"name": "c", "total": 1, "items": items(1)})).await;
+        site.settle("fail", &site.claim().await, json!({"retry": false})).await;
+        site.settle("wait", &work, json!({"name": "c", "workflow": true})).await;
+        site.settle("fail", &work, json!({"retry": false, "forget": forget})).await;
+        let why = site.get("/work/why/j").await.json()["reasons"].to_string();
+        assert!(why.contains(advice), "{why}");
+        let dry = site.call("/work/retry", json!({"queue": "default", "dry_run": true})).await;
+        assert_eq!(json!([dry["work_ids"], dry["skipped"]]), json!([["j"], 1]));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_rows_of_a_batch_come_page_by_page_and_by_state() {
     let (site, _) = started().await;
     let page = json!({"work_id": "b", "total": 5, "items": items(5)});

@@ -146,3 +146,43 @@ async fn a_mistake_in_a_workflow_call_names_its_field() {
         );
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replace_cancels_a_workflow_whose_first_step_awaits_a_retry() {
+    let site = TestNode::start().await;
+    site.until_upgraded().await;
+    let replace = async |id: &str| {
+        site.add(json!({"work_id": id, "payload": 1, "unique": "k", "on_duplicate": "replace"}))
+            .await;
+    };
+    let back_off = async |work: &Value| {
+        site.settle("save", work, error("put", 1, false)).await;
+        site.settle("release", work, json!({"delay_ms": "1h"})).await;
+    };
+    replace("waiting").await;
+    back_off(&site.claim().await).await;
+    replace("running").await;
+    let work = site.claim().await;
+    replace("advanced").await;
+    back_off(&work).await;
+    let work = site.claim().await;
+    site.settle("save", &work, value("get")).await;
+    back_off(&work).await;
+    replace("newest").await;
+    for (id, state) in
+        [("waiting", "cancelled"), ("running", "cancelled"), ("advanced", "scheduled")]
+    {
+        assert_eq!(site.job(id).await["state"], state, "{id}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_step_counts_as_a_failed_attempt() {
+    let (site, work) = started().await;
+    for attempt in [1, 1, 2] {
+        site.settle("save", &work, error("ship", attempt, false)).await;
+    }
+    let metrics = site.get("/metrics").await;
+    let metrics = std::str::from_utf8(&metrics.body).unwrap();
+    assert!(metrics.contains("queue_attempts_failed_total{queue=\"default\"} 2\n"), "{metrics}");
+}

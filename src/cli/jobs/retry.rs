@@ -131,7 +131,12 @@ async fn retry_once(session: &Session, request: RetryRequest) -> Result<Exit, Fa
         _ => None,
     };
     let before = get().await.and_then(|job| job.saved);
-    let response = session.client.retry(request.clone()).await?;
+    let mut response = session.client.retry(request.clone()).await?;
+    if let (Retried::Jobs(asked), Some(skipped)) = (&request.which, response.value.skipped) {
+        print_stderr(&BulkOperation::of_any_state(BulkDeed::Retry).skipped(skipped as u64));
+        // Below the limit, only the skipped jobs are left.
+        response.value.more &= response.value.count >= asked.limit as usize;
+    }
     if let Some(before) = before {
         if request.fresh {
             warn_of_discarded(&before, None);

@@ -395,9 +395,11 @@ fn register_changes(registry: &mut Registry, metrics: &JobMetrics) {
         ("jobs_failed", "Jobs that failed for good", |counts| counts.failed),
         ("jobs_cancelled", "Jobs that were cancelled", |counts| counts.cancelled),
         ("jobs_expired", "Jobs that no worker claimed in time", |counts| counts.expired),
-        ("attempts_failed", "Attempts that a worker reported as failed", |counts| {
-            counts.attempts_failed
-        }),
+        (
+            "attempts_failed",
+            "Attempts of jobs and steps that a worker reported as failed",
+            |counts| counts.attempts_failed,
+        ),
         ("attempts_lost", "Attempts whose lease ran out or whose worker was gone", |counts| {
             counts.attempts_lost
         }),

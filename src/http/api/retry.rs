@@ -157,6 +157,7 @@ async fn dry_run_of(
     request: &RetryRequest,
     dependencies: Dependencies,
 ) -> Result<RetryResponse, Failure> {
+    let mut skipped = None;
     let (work_ids, more, rev) = match &request.which {
         Retried::Job { work_id } => {
             let looked = |state: &State| {
@@ -172,13 +173,15 @@ async fn dry_run_of(
             value.map_err(|rejection| refused(rejection, rev))?;
             (vec![work_id.clone()], false, rev)
         }
-        Retried::Jobs(jobs) => {
-            let retry = command::retry_jobs(jobs.clone());
-            let RetriableJobs { jobs, in_state, rev, .. } = find(call, &retry).await?;
+        Retried::Jobs(asked) => {
+            let retry = command::retry_jobs(asked.clone());
+            let RetriableJobs { jobs, in_state, is_full, rev, .. } = find(call, &retry).await?;
             let Some(in_state) = in_state else {
                 return Err(refused(Rejection::QueueNotFound { queue: retry.queue }, rev));
             };
             let more = in_state > jobs.len();
+            let is_whole = !is_full && jobs.len() < asked.limit as usize;
+            skipped = (more && is_whole).then(|| in_state - jobs.len());
             (jobs.into_iter().map(|(job, _)| job).collect(), more, rev)
         }
     };
@@ -187,7 +190,7 @@ async fn dry_run_of(
         count: work_ids.len(),
         work_ids,
         dry_run: true,
-        skipped: None,
+        skipped,
         more,
         duplicate: false,
         rev,

@@ -11,8 +11,8 @@ use std::{
 use raft::{Histogram, HistogramSnapshot};
 
 use crate::queue::{
-    AttemptEnd, ClaimedJob, CommandReply, Grant, JobId, JobState, Outcome, QueueName, Transition,
-    TransitionKind, WallMs,
+    AttemptEnd, CallEffect, ClaimedJob, Command, CommandReply, Entry, Grant, JobId, JobState,
+    Outcome, QueueName, SaveTarget, State, Transition, TransitionKind, WallMs,
 };
 
 /// The most queues that have their own counters: the first ones with a change. All others share one, because a queue
@@ -37,7 +37,7 @@ pub struct JobEventCounts {
     pub cancelled: u64,
     /// Jobs that no worker claimed in time.
     pub expired: u64,
-    /// Attempts that a worker reported as failed.
+    /// Attempts of jobs and of workflow steps that a worker reported as failed.
     pub attempts_failed: u64,
     /// Attempts that ended because the lease ran out or the worker was gone.
     pub attempts_lost: u64,
@@ -165,6 +165,24 @@ impl JobCounters {
         transitions.iter().map(note).collect()
     }
 
+    /// Counts the [`step_errors`] of the entry that was applied last. They cause no transitions.
+    pub(super) fn note_steps(
+        &self,
+        errors: Vec<(usize, JobId)>,
+        outcomes: &[Outcome],
+        state: &State,
+    ) {
+        for (index, job) in errors {
+            if let Ok(CommandReply::ErrorSaved { once: CallEffect::First, .. }) =
+                outcomes[index].result
+                && let Some(queue) = state.outline(&job).and_then(|job| job.queue)
+                && state.wall() >= self.started
+            {
+                self.lock().counts(&queue).attempts_failed += 1;
+            }
+        }
+    }
+
     /// Forgets the jobs that wait, because a snapshot replaced the state.
     pub(super) fn on_snapshot(&self) {
         self.lock().ready.clear();
@@ -229,12 +247,24 @@ fn grants(outcome: &Outcome) -> impl Iterator<Item = &Grant> {
     })
 }
 
+/// The positions of the commands that save a step's error, with their jobs.
+pub(super) fn step_errors(entry: &Entry) -> Vec<(usize, JobId)> {
+    let commands = entry.commands.iter().map(Command::inner).enumerate();
+    let errors = commands.filter_map(|(index, command)| match command {
+        Command::Save(save) if matches!(save.target, SaveTarget::StepError(_)) => {
+            Some((index, save.holding.job.clone()))
+        }
+        _ => None,
+    });
+    errors.collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::{
         node::samples::{add, claim, complete, entry, holding, queue},
-        queue::{Add, Command, Delay, Fail, NewJob, Retry, State, Version},
+        queue::{Add, Delay, Fail, NewJob, Retry, Version},
     };
 
     /// A replica whose node started at 1,000 by the leader's wall clock.

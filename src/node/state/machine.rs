@@ -163,7 +163,8 @@ impl StateMachine for Machine {
 
     fn apply(&mut self, entry: Entry) -> Vec<Outcome> {
         let (listeners, failures) = (self.observers.listeners(), self.observers.failures());
-        let ends = failures.asked(&entry);
+        let (ends, step_errors) =
+            (failures.asked(&entry), super::job_counters::step_errors(&entry));
         let losses = self.observers.losses();
         let orders = losses.expect(&entry);
         let (wall, audited) = (entry.stamp.wall, self.state.audit().last());
@@ -175,6 +176,7 @@ impl StateMachine for Machine {
             losses.report(&orders, &transitions);
         }
         let waited_ms = self.observers.job_counters().note(wall, &transitions, &applied.outcomes);
+        self.observers.job_counters().note_steps(step_errors, &applied.outcomes, &self.state);
         self.statistics.count((wall, self.state.version()), &transitions, &waited_ms);
         if !transitions.is_empty() && listeners.is_recording() {
             listeners.on_jobs(wall, transitions);

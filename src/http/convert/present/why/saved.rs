@@ -76,11 +76,23 @@ pub(crate) fn reasons(waits: &WaitExplanation, saved: &SavedView) -> Vec<Reason>
         && let count @ 1.. = counts.unsuccessful()
     {
         let command = |verb| RemedyCommand::on(verb, &waits.job);
+        let afresh = if saved.is_batch() {
+            "add those to a new batch".to_owned()
+        } else {
+            format!("{} starts new children", command("retry").option("--from", name))
+        };
+        let next = if saved.retries_children() {
+            let retry = command("retry");
+            format!(
+                "{retry} runs them again, unless they were discarded or their retention has ended; then {afresh}"
+            )
+        } else {
+            "The job has acted on that outcome, so a retry replays it".to_owned()
+        };
         let text = format!(
-            "{count} of its {} children at {name} didn't complete; list them with {}, and run them again with {}",
+            "{count} of its {} children at {name} didn't complete; list them with {}. {next}",
             counts.total,
             command("children").flag("--state failed,cancelled,expired"),
-            command("retry")
         );
         reasons.push(other("unsuccessful_children", text));
     }
