@@ -201,8 +201,9 @@ export class ServerPool {
       ? "A server has responded, so the cluster may have no quorum: check `queue status`"
       : `${isLocal ? "Is `queue dev` running? " : ""}Check QUEUE_ADDR or \`addresses\``;
     const advice = last instanceof WrongServerError ? "" : `. ${hint}`;
-    const prefix = `${this.shownUrls.join(", ")}: `;
-    return new Unreachable(`can't connect to ${message.startsWith(prefix) ? "" : prefix}${message}${advice}`);
+    const origin = /^\w+:\/\/\S+(?=: )/.exec(message)?.[0];
+    const cause = origin && this.urls.length === 1 ? message.slice(origin.length + 2) : message;
+    return new Unreachable(`can't connect to ${this.shownUrls.join(", ")}: ${cause}${advice}`);
   }
 
   /** The one that responded last, or the next one that did not fail of late. */

@@ -67,6 +67,12 @@ for (const [fault, make] of Object.entries(FAULTS)) {
   });
 }
 
+test("the error names an address with a path once", async (context) => {
+  const { addresses } = await serve(context, undefined);
+  const client = new Client({ addresses: `${addresses}/queue`, accessToken: own.token });
+  await assert.rejects(client.count(), { message: /^can't connect to \S+\/queue: the server doesn't speak TLS/ });
+});
+
 test("a server that changes its CA gets no more requests", async (context) => {
   const { tls, token } = cluster();
   const { server, addresses, heard } = await serve(context, tls);
