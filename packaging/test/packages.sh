@@ -116,6 +116,6 @@ node --input-type=module -e '
   import assert from "node:assert";
   import { Client } from "quorate";
   const job = await new Client().add({ n: 42 }, { queue: "node" });
-  assert.deepEqual(await job.result({ timeout: 60_000 }), { n: 42 });
+  assert.deepEqual(await job.result({ timeoutMs: 60_000 }), { n: 42 });
   process.exit(0);'
 ok "the npm package"
