@@ -118,17 +118,17 @@ class _Test:
     def _released(self, client: Client) -> Client:
         return Client(client.name, self._options.released / "clients", self._options.released / "queue", is_workflow=False)
 
-    async def _uninterrupted(self, client: Client, round: int = 0) -> list[Case]:
+    async def _uninterrupted(self, client: Client, turn: int = 0) -> list[Case]:
         async with self._server(client) as server:
-            return await self._run(server, client, [_case(client, seed + round * len(self._seeds)) for seed in self._seeds])
+            return await self._run(server, client, [_case(client, seed + turn * len(self._seeds)) for seed in self._seeds])
 
     async def planted(self, client: Client) -> bool:
         """Expect the checker to find each planted bug within ten rounds of programs."""
         results = []
         for bug in (it for it in BUGS if it.client == client.name):
             faulty = replace(client, folder=bug.plant(client.folder, Path(tempfile.mkdtemp(dir=self._folder))))
-            for round in range(10):  # The rarest bug shows in one of a hundred programs.
-                if is_caught := self._judge(faulty, await self._uninterrupted(faulty, round), bug.check):
+            for turn in range(10):  # The rarest bug shows in one of a hundred programs.
+                if is_caught := self._judge(faulty, await self._uninterrupted(faulty, turn), bug.check):
                     break
             results.append(is_caught)
         return all(results)

@@ -34,8 +34,9 @@ impl Job {
         let Some(saved) = self.saved() else { return false };
         let WorkflowState { errors, messages, keys, restarts, dropped_messages, .. } =
             saved.workflow();
-        !(saved.steps.is_empty() && saved.waits.is_empty() && saved.checkpoint.is_none())
-            || !(messages.is_empty() && keys.is_empty() && restarts + dropped_messages == 0)
+        saved.steps.len() + saved.waits.len() + messages.len() + keys.len() > 0
+            || saved.checkpoint.is_some()
+            || restarts + dropped_messages > 0
             || errors.iter().any(|error| error.retry_at.is_none())
     }
 
