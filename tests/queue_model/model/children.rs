@@ -150,9 +150,9 @@ impl Model {
         }
         let is_short = self.is_short && !self.ignores(Rule::ShortageCutsRowErrors);
         let most = if is_short { 64 } else { 256 };
-        let last = job.attempts.last().and_then(|it| it.end.as_ref()).map(|it| it.how);
+        let end = job.attempts.last().and_then(|it| it.end.as_ref()).map(|it| it.how);
         let is_lost =
-            matches!(last, Some(queue::AttemptEnd::Expired | queue::AttemptEnd::WorkerDown))
+            matches!(end, Some(queue::AttemptEnd::Expired | queue::AttemptEnd::WorkerDown))
                 && !self.ignores(Rule::LostChildrenHaveErrors);
         let lost = is_lost.then(|| "its last attempt timed out or lost its worker".into());
         let error = lost.or_else(|| self.error_of(job));
