@@ -18,8 +18,8 @@ use crate::{
     queue::{Command, CommandReply, EvictFinishedJobs, JobNumber},
 };
 
-/// How many jobs one entry removes at most.
-const JOBS_MAX: u32 = 600;
+/// The most steps of one eviction. A result takes one, and since log version 8, a job takes two.
+const STEPS_MAX: u32 = 600;
 /// How often to check whether eviction is needed, and how long to wait when nothing is left to remove.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The pause after an eviction that has caught up, so that finished jobs don't each take an entry.
@@ -111,18 +111,18 @@ impl FinishedJobEvictor {
         if pressure == Pressure::None {
             return false;
         }
-        let mut steps = self.evict(JOBS_MAX, pressure >= Pressure::NoAdds).await;
-        if steps < JOBS_MAX && self.pressure() == Pressure::Evicting {
+        let mut steps = self.evict(STEPS_MAX, pressure >= Pressure::NoAdds).await;
+        if steps < STEPS_MAX && self.pressure() == Pressure::Evicting {
             let old =
-                self.replica.look(|it| it.state().results_older_than(RESULTS_STAY_MS, JOBS_MAX));
+                self.replica.look(|it| it.state().results_older_than(RESULTS_STAY_MS, STEPS_MAX));
             if old > 0 {
                 steps += self.evict(old, true).await;
             }
         }
-        if steps < JOBS_MAX && self.evict_rows(cursor).await {
+        if steps < STEPS_MAX && self.evict_rows(cursor).await {
             steps = steps.max(1);
         }
-        if (1..JOBS_MAX).contains(&steps) {
+        if (1..STEPS_MAX).contains(&steps) {
             sleep(CAUGHT_UP_PAUSE).await;
         }
         steps > 0

@@ -171,7 +171,8 @@ fn shorter_retention_keeps_deadlines_of_existing_ids_unless_asked() {
         bench.pass(1);
         finish(&mut bench, "new");
         bench.pass(MINUTE_MS);
-        assert_eq!(evict(&mut bench, true), CommandReply::RoomMade(5), "two jobs, three results");
+        let steps = evict(&mut bench, true);
+        assert_eq!(steps, CommandReply::RoomMade(7), "two jobs with two steps each, three results");
         assert_eq!(minutes_left(&mut bench, ["evicted", "whole", "new"]), expected);
     }
 }
