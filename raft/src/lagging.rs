@@ -107,9 +107,10 @@ pub(crate) fn watch(
     let (sender, receiver) = watch::channel(vec![]);
     let task = spawn(async move {
         let mut seen = LagHistory::default();
+        let me = &dialer.identity.me;
+        let has_moved = configured_address(&raft, me.id).await.is_some_and(|it| it != me.address);
         loop {
             sleep(PAUSE).await;
-            let me = &dialer.identity.me;
             let (voters, learners, own) = {
                 let metrics = raft.metrics();
                 let metrics = metrics.borrow_watched();
@@ -149,12 +150,23 @@ pub(crate) fn watch(
                     Some(it.id) == leader
                         && raft.metrics().borrow_watched().state != ServerState::Leader
                 });
-            if !missing.is_empty() && (lacks_leader || !dialer.moved.is_empty()) {
+            if !missing.is_empty() && (lacks_leader || has_moved || !dialer.moved.is_empty()) {
                 moved_peers::search(&dialer, &seeds, &missing).await;
             }
         }
     });
     (receiver, task)
+}
+
+/// Waits until the configuration has this replica, and returns its address there. `None` if openraft has stopped.
+async fn configured_address(raft: &Raft, id: PeerId) -> Option<String> {
+    let mut metrics = raft.metrics();
+    loop {
+        if let Some(peer) = metrics.borrow_watched().membership_config.membership().get_node(&id) {
+            return Some(peer.address.clone());
+        }
+        metrics.changed().await.ok()?;
+    }
 }
 
 /// Asks another voter for the last index of its log.

@@ -373,7 +373,10 @@ fn servers_that_all_have_new_addresses_find_each_other() {
     for (voter, peer) in cluster.voters.iter_mut().zip(&peers) {
         (voter.peer, voter.join) = (peer.clone(), peers.clone());
     }
-    (0..2).for_each(|server| cluster.start(server));
+    // The second server gets a leader before it has searched for any voter.
+    cluster.start(0);
+    status(&cluster, 0, "it misses n2", |it| has_problem(it, "voter_lagging", "n2"));
+    cluster.start(1);
     add(&cluster, 0, "after", 1);
     // The late server must also find a leader that hasn't recorded its own address yet.
     let next = cluster.voters[1 - cluster.leader()].label.clone();
