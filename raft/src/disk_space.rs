@@ -97,6 +97,8 @@ struct SpaceEstimate {
     usage: DiskUsage,
     /// See the module's documentation. 0 if even the next snapshot lacks space.
     headroom_bytes: u64,
+    /// The free space that is left for the log if the machine writes all that it has and will be given, before the log does.
+    log_space_bytes: u64,
     /// The size of the log, the machine's files and the entries on their way.
     used_bytes: u64,
     /// Whether the disk is nearly full, and a snapshot would free enough to be worth it.
@@ -152,7 +154,7 @@ impl SpaceManager {
         }
         let Some(estimate) = self.estimate(None) else { return true };
         let DiskUsage { space, .. } = estimate.usage;
-        let fits = space.free_bytes >= reserved_bytes / 2 + bytes + space.log_floor_bytes();
+        let fits = estimate.log_space_bytes >= reserved_bytes / 2 + bytes + space.log_floor_bytes();
         let used_bytes_max = self.used_bytes_max.load(Ordering::Relaxed);
         if used_bytes_max != u64::MAX {
             return fits && estimate.used_bytes + 2 * bytes <= used_bytes_max;
@@ -188,8 +190,9 @@ impl SpaceManager {
         let (log_bytes, unapplied_bytes) = (self.log.disk_bytes(), self.log.bytes_since(applied));
         let reserved_bytes: u64 =
             self.reserved_bytes.iter().map(|bytes| bytes.load(Ordering::Relaxed)).sum();
-        let coming_bytes = reserved_bytes + coming_bytes.unwrap_or(unapplied_bytes);
-        let headroom_bytes = usage.headroom_bytes().saturating_sub(coming_bytes);
+        let coming_bytes = coming_bytes.unwrap_or(unapplied_bytes);
+        let log_space_bytes = usage.log_space_bytes(reserved_bytes / 2 + coming_bytes);
+        let headroom_bytes = usage.headroom_bytes().saturating_sub(reserved_bytes + coming_bytes);
         let short_bytes = space.reserve_bytes + ENTRY_BYTES_MAX as u64 + space.total_bytes / 4;
         let is_short = usage.is_wanted || headroom_bytes < short_bytes;
         let least_bytes = usage.least_gain_bytes(headroom_bytes);
@@ -220,6 +223,7 @@ impl SpaceManager {
         Some(SpaceEstimate {
             usage,
             headroom_bytes,
+            log_space_bytes,
             used_bytes,
             snapshot_helps,
             purge_helps,

@@ -12,8 +12,8 @@ use std::{
 
 use bytes::Bytes;
 use raft::{
-    Disk, DiskSpace, Environment, File, LogIndex, MachineError, Options, Replica, Role,
-    SnapshotExporter, StateMachine,
+    Disk, DiskSpace, Environment, ExternalFileUsage, File, LogIndex, MachineError, Options,
+    Replica, Role, SnapshotExporter, StateMachine,
     disk::{MemoryDisk, PowerLossMode},
 };
 use tokio::time::{sleep, timeout};
@@ -38,6 +38,8 @@ const A_WHILE: Duration = Duration::from_millis(1500);
 #[derive(Debug, Default)]
 struct TestControls {
     free_bytes: AtomicU64,
+    /// What the machine has yet to write to its own files.
+    unwritten_bytes: AtomicU64,
     /// The number of snapshots that were written, and of exports that were begun.
     snapshots: AtomicU64,
     exports: AtomicU64,
@@ -84,6 +86,11 @@ impl StateMachine for LargeRegister {
 
     fn exporter(&self, _head: &[u8]) -> Option<Box<dyn SnapshotExporter>> {
         Some(Box::new(self.clone()))
+    }
+
+    fn own_files(&self) -> ExternalFileUsage {
+        let bytes = self.1.unwritten_bytes.load(SeqCst);
+        ExternalFileUsage { bytes, needed_bytes: bytes, unwritten_bytes: bytes, snapshot_bytes: 0 }
     }
 
     fn stand_in(&self) -> Self {
@@ -262,6 +269,22 @@ async fn one_behind_by(long_entries: usize) -> [Voter; 3] {
     assert!(first.replica().hand_over(TIMEOUT).await);
     eventually("the next leader", || next.leads()).await;
     [next, first, late]
+}
+
+// Situation: an entry fits into the free space, but the machine is about to write there. A log that finds no space stops the replica.
+#[tokio::test(start_paused = true)]
+async fn a_long_entry_waits_for_space_that_the_machine_leaves() {
+    let [leader, _other, short] = three().await;
+    short.probe.free_bytes.store(2 << 20, SeqCst);
+    short.probe.unwritten_bytes.store(2 << 20, SeqCst);
+    let written = leader.replica().propose("short".into()).await.unwrap();
+    short.catch_up_with(&leader).await;
+    leader.replica().propose(vec![1; 1 << 20].into()).await.unwrap();
+    sleep(A_WHILE).await;
+    assert_eq!(short.applied(), written.index);
+    assert!(short.replica().is_stalled());
+    short.probe.free_bytes.store(AMPLE, SeqCst);
+    short.catch_up_with(&leader).await;
 }
 
 // Claim: the leader doesn't read all its files again for each offer of the same snapshot.

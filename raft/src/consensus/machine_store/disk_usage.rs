@@ -62,6 +62,13 @@ impl DiskUsage {
         self.space.beyond(self.files.unwritten_bytes + self.files.snapshot_bytes)
     }
 
+    /// The free space that the machine's next writes leave to the log, if it is given `coming_bytes` more. They stop at the floor.
+    pub(crate) fn log_space_bytes(&self, coming_bytes: u64) -> u64 {
+        let free_bytes = self.space.free_bytes;
+        let taken_bytes = coming_bytes + self.files.unwritten_bytes + self.files.snapshot_bytes;
+        free_bytes.saturating_sub(taken_bytes).max(free_bytes.min(self.space.floor_bytes()))
+    }
+
     /// Whether the next snapshot is sure to fit.
     pub(crate) fn has_snapshot_space(&self) -> bool {
         let ExternalFileUsage { unwritten_bytes, snapshot_bytes, .. } = self.files;
@@ -87,8 +94,10 @@ fn is_recent(at: Option<Instant>) -> bool {
 impl MachineStore {
     /// Measures the disk usage; `None` if the disk's free space is unknown.
     pub(crate) fn usage(&self) -> Option<DiskUsage> {
-        let (space, files) = (self.snapshots.store.space()?, self.own_files());
-        let (outdated_bytes, applied) = (self.outdated_bytes(files), *self.index.borrow());
+        // Bytes move from the log to the machine, and then to the disk. In this order, those that move meanwhile aren't missed.
+        let applied = *self.index.borrow();
+        let (files, space) = (self.own_files(), self.snapshots.store.space()?);
+        let outdated_bytes = self.outdated_bytes(files);
         let notes = self.snapshots.notes();
         let (taken, taken_bytes) = notes.taken;
         let shrunk_bytes = match files.snapshot_bytes {
