@@ -34,7 +34,10 @@ fn row(job: &Job, now_ms: u64) -> [Cell; 13] {
         (attempt, _) => number(attempt),
     };
     let worker = job.node_id.as_ref().or(last.map(|attempt| &attempt.node_id));
-    let outcome = current_error(job).map(gist);
+    // A workflow releases its job with the error of the step that it will retry.
+    let is_waiting = matches!(job.state, JobState::Scheduled | JobState::Pending);
+    let reason = last.filter(|_| is_waiting).and_then(|attempt| attempt.reason.as_deref());
+    let outcome = current_error(job).or(reason).map(gist);
     let outcome = outcome.or_else(|| job.result.as_deref().map(|result| result.get().to_owned()));
     [
         (&job.work_id).into(),
@@ -105,6 +108,18 @@ mod tests {
             rows.contains("…send_mail") && rows.contains("42") && !rows.contains("no disk"),
             "{rows}"
         );
+    }
+
+    #[test]
+    fn a_waiting_job_shows_why_it_was_released() {
+        for (state, is_shown) in [("scheduled", true), ("cancelled", false)] {
+            let job = format!(
+                r#"{{"work_id":"a","state":"{state}","attempts":[{{"attempt":1,"token":4,"node_id":"w1",
+                "claimed_at_ms":1,"end":"released","reason":"step s failed: 503"}}]}}"#
+            );
+            let rows = format!("{:?}", of(&[serde_json::from_str(&job).unwrap()]).rows);
+            assert_eq!(rows.contains("step s failed: 503"), is_shown, "{rows}");
+        }
     }
 
     #[test]
