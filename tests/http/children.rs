@@ -70,6 +70,9 @@ async fn why_advises_a_retry_only_if_that_reruns_the_children() {
         assert!(why.contains(advice), "{why}");
         let dry = site.call("/work/retry", json!({"queue": "default", "dry_run": true})).await;
         assert_eq!(json!([dry["work_ids"], dry["skipped"]]), json!([["j"], 1]));
+        let dry = json!({"do": "retry", "where": {"queue": "default"}, "dry_run": true});
+        let dry = site.call("/work/bulk", dry).await;
+        assert_eq!(json!([dry["work_ids"], dry["count"], dry["skipped"]]), json!([["j"], 1, 1]));
     }
 }
 

@@ -243,10 +243,10 @@ impl BulkOperation {
         let request = BulkRequest { limit: page_size(most), ..self.request(true) };
         let mut found = session.client.bulk(request).await?.value;
         let has_more = found.next.is_some() && found.count < most;
-        if has_more && self.ignore_dependencies {
-            // A count would include the blocked jobs that were never retried.
+        if has_more && self.deed == BulkDeed::Retry {
+            // A count would include the jobs that a retry skips.
             let count = Cell::new(0);
-            self.rounds(session, most, true, &count).await?;
+            found.skipped = self.rounds(session, most, true, &count).await?.skipped;
             found.count = count.get();
         } else if has_more {
             found.count = session.client.count(&self.which()).await?.value.count.min(most);

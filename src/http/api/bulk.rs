@@ -18,8 +18,8 @@ use crate::{
     },
     node::{Consistency, ValueAtRevision},
     queue::{
-        self, Action, BulkAction, BulkCommand, ChangeJob, ErrorGroups, Filter, JOBS_AT_ONCE,
-        JobChange, JobId, JobNumber, JobState, Rev, State, Version,
+        self, Action, BulkAction, BulkCommand, ChangeJob, Dependencies, ErrorGroups, Filter,
+        JOBS_AT_ONCE, JobChange, JobId, JobNumber, JobState, Rejection, Rev, State, Version,
     },
     wire::{
         BulkAmong, BulkDeed, BulkDone, BulkRequest, BulkResponse, ChangeRequest, ChangeResponse,
@@ -79,17 +79,18 @@ pub(super) async fn bulk(mut call: Call) -> Result<Reply, Failure> {
     filter = filter.retrying(retrying);
     let after = request.after.map(|Cursor(number)| number);
     let limit = request.limit.min(JOBS_AT_ONCE) as usize;
-    let mut found = find(&call, &mut filter, &action, after, limit).await?;
+    let mut found = find(&call, &mut filter, (&action, request.dry_run), after, limit).await?;
     let has_key = request_id.is_some() || call.idempotency_key.is_some();
     if request.dry_run || found.jobs.is_empty() && !has_key {
         let ids = if request.dry_run { found.named } else { Vec::new() };
+        let refused = found.refused as u64;
         let body = BulkResponse {
             status,
-            count: found.jobs.len() as u64,
+            count: found.jobs.len() as u64 - refused,
             work_ids: ids,
             next: found.next.map(|number| Cursor(number).to_string()),
             stopped: None,
-            skipped: None,
+            skipped: (refused > 0).then_some(refused),
             dry_run: request.dry_run,
             duplicate: false,
             rev: found.rev,
@@ -118,7 +119,7 @@ pub(super) async fn bulk(mut call: Call) -> Result<Reply, Failure> {
         if is_over {
             plan = StepPlan { steps: Vec::new(), ..plan_of(&on, &found) };
         } else {
-            found = find(&call, &mut filter, &on.action, after, left)
+            found = find(&call, &mut filter, (&on.action, false), after, left)
                 .await
                 .map_err(|it| steps.failed(it))?;
             plan = plan_of(&on, &found);
@@ -181,6 +182,16 @@ fn visited_dependencies(state: &State, action: &BulkAction, job: JobNumber) -> u
     }
 }
 
+/// Whether a retry would skip this job. At a full queue it stops instead, and can be continued.
+fn is_skipped(state: &State, action: &BulkAction, job: &JobId) -> bool {
+    let dependencies = match action {
+        BulkAction::Retry => Dependencies::Await,
+        BulkAction::RetryIgnoringDependencies => Dependencies::Ignore,
+        _ => return false,
+    };
+    state.can_retry(job, dependencies).is_err_and(|it| !matches!(it, Rejection::Full { .. }))
+}
+
 /// The bytes that a change writes into each job.
 fn bytes_of(change: &JobChange) -> usize {
     let tags =
@@ -208,7 +219,9 @@ fn action_of(request: &BulkRequest) -> (BulkAction, BulkDone) {
 struct SearchResult {
     /// The jobs, each with its [`visited_dependencies`].
     jobs: Vec<(JobNumber, usize)>,
-    /// The ids of the first found jobs.
+    /// How many of them the action would skip.
+    refused: usize,
+    /// The ids of the first of the others.
     named: Vec<JobId>,
     next: Option<JobNumber>,
     rev: Rev,
@@ -217,11 +230,11 @@ struct SearchResult {
 async fn find(
     call: &Call,
     filter: &mut Filter,
-    action: &BulkAction,
+    (action, is_dry): (&BulkAction, bool),
     mut after: Option<JobNumber>,
     limit: usize,
 ) -> Result<SearchResult, Failure> {
-    let (mut jobs, mut named) = (Vec::new(), Vec::new());
+    let (mut jobs, mut named, mut refused) = (Vec::new(), Vec::new(), 0);
     let mut consistency = Consistency::Linearizable;
     let mut first = None;
     for _ in 0..READS_MAX {
@@ -229,19 +242,22 @@ async fn find(
         let unnamed = NAMED_MAX - named.len();
         let looked = |state: &State, filter: &Filter| {
             let (found, next) = state.numbers(filter, after, left);
-            let ids = found.iter().take(unnamed).filter_map(|number| state.id_of(*number));
-            let ids: Vec<JobId> = ids.cloned().collect();
+            let ids = found.iter().filter_map(|number| state.id_of(*number));
+            let (skipped, ids): (Vec<_>, Vec<_>) =
+                ids.partition(|id| is_dry && is_skipped(state, action, id));
+            let ids: Vec<JobId> = ids.into_iter().take(unnamed).cloned().collect();
             let count = |job| visited_dependencies(state, action, job);
             let found: Vec<_> = found.into_iter().map(|job| (job, count(job))).collect();
-            (found, ids, next)
+            (found, skipped.len(), ids, next)
         };
         let handle = &call.server.handle;
         let looked = handle.search(consistency, call.hold, filter, after, looked).await?;
-        let ValueAtRevision { value: (found, ids, next), rev } = looked;
+        let ValueAtRevision { value: (found, skipped, ids, next), rev } = looked;
         // This replica's state never goes back in time, so later reads are at least as fresh as the first.
         consistency = Consistency::Stale;
         first.get_or_insert(rev);
         jobs.extend(found);
+        refused += skipped;
         named.extend(ids);
         after = next;
         if after.is_none() || jobs.len() >= limit {
@@ -250,7 +266,7 @@ async fn find(
         yield_now().await;
     }
     let rev = first.expect("there is at least one read");
-    Ok(SearchResult { jobs, named, next: after, rev })
+    Ok(SearchResult { jobs, refused, named, next: after, rev })
 }
 
 /// Goes through all jobs that match, in several reads. Returns the revision of the first read.
