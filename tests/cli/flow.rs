@@ -207,6 +207,9 @@ fn a_dead_letter_moves_back_and_deleting_it_is_no_success() {
     run(&user, "set-queue mail --dead-letters-to dead");
     run(&user, "add mail --id a --max-attempts 1");
     run(&user, &format!("fail {}", claim(&user, "mail")));
+    assert!(
+        user.queue(&words("retry a")).stderr.contains("`queue move --back` returns it to mail")
+    );
     assert_eq!(run(&user, "move --back --queue dead --all"), "1");
     run(&user, &format!("fail {}", claim(&user, "mail")));
     run(&user, &format!("complete {}", claim(&user, "dead")));

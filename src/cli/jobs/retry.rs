@@ -131,7 +131,10 @@ async fn retry_once(session: &Session, request: RetryRequest) -> Result<Exit, Fa
         _ => None,
     };
     let before = get().await.and_then(|job| job.saved);
-    let mut response = session.client.retry(request.clone()).await?;
+    let mut response = match session.client.retry(request.clone()).await {
+        Ok(response) => response,
+        Err(error) => return Err(with_advice(session, &request.which, error.into()).await),
+    };
     if let (Retried::Jobs(asked), Some(skipped)) = (&request.which, response.value.skipped) {
         print_stderr(&BulkOperation::of_any_state(BulkDeed::Retry).skipped(skipped as u64));
         // Below the limit, only the skipped jobs are left.
@@ -152,6 +155,19 @@ async fn retry_once(session: &Session, request: RetryRequest) -> Result<Exit, Fa
         Some(&note),
     )?;
     Ok(Exit::OK)
+}
+
+/// Adds the way out for a dead letter, which is waiting and so can't be retried.
+async fn with_advice(session: &Session, which: &Retried, failure: Failure) -> Failure {
+    if let Retried::Job { work_id } = which
+        && failure.is("wrong_state")
+        && let Ok(got) = session.client.get(work_id, Duration::ZERO).await
+        && let Some(queue) = got.value.job.dead_letter_of
+    {
+        let advice = format!("It is a dead letter; `queue move --back` returns it to {queue}.");
+        return failure.map_message(|message| format!("{message} {advice}"));
+    }
+    failure
 }
 
 /// Warns of the losses that running the job's steps again doesn't make up for.

@@ -248,9 +248,11 @@ impl Call {
             tokio::time::sleep(Duration::from_millis(10)).await;
         };
         let waits_for = waits_for.unwrap_or_else(|| "the leader, which is about to".to_owned());
+        // The caller may have several addresses.
+        let named = waits_for.replacen("this node", &self.server.handle.status().raft.me.label, 1);
         let error = format!(
             "This call requires version {version} of the log, and the cluster hasn't switched to it yet. The switch \
-             waits for {waits_for}. `queue status` shows the version."
+             waits for {named}."
         );
         let error = ApiError::new(Code::WrongState, error).with("waits_for", waits_for);
         Err(error.with("log_version", view.value).into())

@@ -59,7 +59,8 @@ pub(super) fn children(
     let next = if unfinished == 0 && added < total {
         "repeat the add to continue".to_owned()
     } else {
-        format!("list them with {}", RemedyCommand::on("children", job).flag("--state unfinished"))
+        let list = RemedyCommand::on("children", job).flag("--state unfinished");
+        format!("list them with {list}, and ask `queue why` about one")
     };
     other(
         "children",
