@@ -378,8 +378,13 @@ fn servers_that_all_have_new_addresses_find_each_other() {
     status(&cluster, 0, "it misses n2", |it| has_problem(it, "voter_lagging", "n2"));
     cluster.start(1);
     add(&cluster, 0, "after", 1);
-    // The late server must also find a leader that hasn't recorded its own address yet.
-    let next = cluster.voters[1 - cluster.leader()].label.clone();
+    // It can't win an election before the configuration has the leader's new address.
+    let leader = cluster.leader();
+    cluster.eventually("the leader has recorded its address", || {
+        cluster.log(leader).contains("the voters know this node's new address").then_some(())
+    });
+    // As the leader, it must search for the late server.
+    let next = cluster.voters[1 - leader].label.clone();
     assert_eq!(queue(&cluster, 0, &["transfer", &next, "--timeout", "30s"]).0, Some(0));
     cluster.start(2);
     cluster.wait_ready(2);

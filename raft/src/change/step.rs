@@ -703,7 +703,12 @@ pub(crate) fn finish_interrupted(steps: ChangeRunner, changes: ChangeTracker) ->
         let mut metrics = steps.raft.metrics();
         let mut is_address_right = false;
         loop {
-            let leads = metrics.borrow_watched().state == ServerState::Leader;
+            // openraft refuses a new leader's changes until a quorum has acknowledged its first entry.
+            let leads = {
+                let metrics = metrics.borrow_watched();
+                let committed_term = metrics.local_committed.map(|id| id.leader_id.term);
+                metrics.state == ServerState::Leader && committed_term == Some(metrics.current_term)
+            };
             if leads && is_joint(&steps.raft) && !changes.is_busy() {
                 match steps.settle().await {
                     Ok(()) => {
