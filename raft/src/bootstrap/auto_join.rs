@@ -39,8 +39,6 @@ const PAUSE: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// A shorter time without a leader, such as an election, doesn't restart the wait.
 const GAP_MAX: Duration = Duration::from_secs(3);
-/// How often the node checks whether it has a vote.
-const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// What a joining node wants from the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -133,7 +131,7 @@ impl Joiner {
     /// Asks for a vote until this node has one, and then deletes the mark. It does the latter even if `auto_join` is off by now.
     pub(crate) async fn run(self, blocking: BlockingExecutor, machine: MachineStore) {
         tokio::select! { biased;
-            () = self.wait_for_vote() => {}
+            () = machine.wait_for_vote(self.me.id) => {}
             () = self.keep_asking() => {}
         }
         self.bootstrapper.note_join(None);
@@ -151,19 +149,10 @@ impl Joiner {
         }
     }
 
-    /// Returns whether this node votes in its newest configuration, and whether it has applied that.
-    fn vote(&self) -> (bool, bool) {
+    /// Returns whether this node votes in its newest configuration, which may be uncommitted.
+    fn has_vote(&self) -> bool {
         let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let configuration = &metrics.membership_config;
-        let is_voter = configuration.membership().voter_ids().any(|id| id == self.me.id);
-        (is_voter, *configuration.log_id() <= metrics.last_applied)
-    }
-
-    async fn wait_for_vote(&self) {
-        while self.vote() != (true, true) {
-            sleep(CHECK_INTERVAL).await;
-        }
+        metrics.borrow_watched().membership_config.voter_ids().any(|id| id == self.me.id)
     }
 
     /// Returns when a leader says that this node has got its vote.
@@ -194,7 +183,7 @@ impl Joiner {
                 due_at = Instant::now() + wait;
             }
             // A vote that isn't known to be committed may have been given, and taken away again.
-            if Instant::now() >= due_at && !self.vote().0 {
+            if Instant::now() >= due_at && !self.has_vote() {
                 self.has_asked.store(true, Relaxed);
                 match self.ask(&leader, JoinRequest::Promote).await {
                     Some((_, JoinResponse::Done)) => return,
@@ -217,8 +206,11 @@ impl Joiner {
 
     /// Lets the leader remove the replaced voter, in case another leader began the change.
     async fn finish(&self) {
-        while self.vote().0 {
+        loop {
             sleep(PAUSE).await;
+            if !self.has_vote() {
+                return;
+            }
             if let Ok(leader) = self.find_leader().await
                 && let Some((_, JoinResponse::Done)) = self.ask(&leader, JoinRequest::Finish).await
             {

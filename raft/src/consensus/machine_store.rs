@@ -5,6 +5,7 @@ mod snapshots;
 
 use std::{
     any::Any,
+    collections::BTreeSet,
     fmt, io,
     pin::pin,
     sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard},
@@ -20,7 +21,7 @@ use tokio::sync::watch;
 use self::snapshots::{Builder, SnapshotManager};
 pub(crate) use self::{disk_usage::DiskUsage, snapshots::SnapshotExport};
 use crate::{
-    LogIndex, MachineError,
+    LogIndex, MachineError, PeerId,
     consensus::{
         blocking::BlockingExecutor,
         types::{
@@ -41,6 +42,8 @@ pub(crate) struct MachineStore {
     index: Arc<watch::Sender<LogIndex>>,
     /// [`crate::StateMachine::version`].
     version: Arc<watch::Sender<u32>>,
+    /// The voters of all configurations that were applied since the start, including those that were removed since.
+    past_voters: Arc<watch::Sender<BTreeSet<PeerId>>>,
     history: Arc<History>,
     snapshots: Arc<SnapshotManager>,
     blocking: BlockingExecutor,
@@ -90,8 +93,8 @@ impl MachineStore {
         let applied = AppliedState { machine, last: None, membership: StoredMembership::default() };
         let applied = Arc::new(RwLock::new(applied));
         let snapshots = Arc::new(SnapshotManager::new(snapshots));
-        let index = Arc::new(watch::Sender::new(0));
-        Self { applied, index, version, history, snapshots, blocking, failure }
+        let (index, past_voters) = Default::default();
+        Self { applied, index, version, past_voters, history, snapshots, blocking, failure }
     }
 
     /// Returns the history, which this store keeps up to date with the applied entries.
@@ -111,6 +114,16 @@ impl MachineStore {
 
     fn note_version(&self, version: u32) {
         self.version.send_if_modified(|noted| std::mem::replace(noted, version) != version);
+    }
+
+    /// Waits until a configuration was applied in which this node votes, even if the next one removed it at once.
+    pub(crate) async fn wait_for_vote(&self, id: PeerId) {
+        // `self` keeps the channel open.
+        drop(self.past_voters.subscribe().wait_for(|voters| voters.contains(&id)).await);
+    }
+
+    fn note_voters(&self, configuration: &StoredMembership) {
+        self.past_voters.send_modify(|voters| voters.extend(configuration.voter_ids()));
     }
 
     /// Returns the id of the last applied entry.
@@ -218,6 +231,7 @@ impl RaftStateMachine<TypeConfig> for MachineStore {
                         response
                     }
                     DecodedEntry::Membership(membership) => {
+                        self.note_voters(&membership);
                         applied.membership = membership;
                         ApplyOutcome::default()
                     }

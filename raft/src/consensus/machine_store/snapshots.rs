@@ -196,6 +196,7 @@ impl MachineStore {
             self.snapshots.write(machine.freeze(), &stored, None)?;
         }
         self.history.on_restore(stored.last_log_id, &stored.terms, machine.state());
+        self.note_voters(&meta.last_membership);
         *self.write() =
             AppliedState { machine, last: meta.last_log_id, membership: meta.last_membership };
         self.snapshots.notes().left_bytes = 0;

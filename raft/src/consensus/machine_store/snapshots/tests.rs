@@ -1,7 +1,8 @@
-//! Tests of a replica that is offered a snapshot without having space for it, in virtual time. They hold the snapshot lock
-//! themselves, because with a disk without threads nobody ever waits for it.
+//! Tests of the store, most with a replica that is offered a snapshot without having space for it, in virtual time. They hold
+//! the snapshot lock themselves, because with a disk without threads nobody ever waits for it.
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     io,
     path::{Path, PathBuf},
     pin::pin,
@@ -14,12 +15,17 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
+use openraft::EntryPayload;
 use tokio::{sync::watch, time::sleep};
 
 use super::RECLAIM_PERIOD;
 use crate::{
-    Disk, DiskSpace, ExternalFileUsage, File, LogIndex, MachineError, StateMachine,
-    consensus::{blocking::BlockingExecutor, machine_store::MachineStore},
+    Disk, DiskSpace, ExternalFileUsage, File, LogIndex, MachineError, Peer, StateMachine,
+    consensus::{
+        blocking::BlockingExecutor,
+        machine_store::MachineStore,
+        types::{Entry, LogId, Membership},
+    },
     disk::{MemoryDisk, PowerLossMode},
     snapshots::SnapshotStore,
 };
@@ -210,4 +216,18 @@ async fn a_hung_snapshot_delays_a_stall_but_does_not_hide_it() {
     assert_eq!(hung.waiting_bytes, Some(208 << 20));
     drop(turn);
     assert_eq!(store.apply_progress(5).waiting_bytes, Some(0));
+}
+
+#[tokio::test]
+async fn a_vote_is_noticed_although_the_next_entry_removes_it() {
+    let (store, _) = on_a_full_disk();
+    let configuration = |index, voters: &[u64]| {
+        let nodes = BTreeMap::from([1, 2, 3].map(|id| (id, Peer { id, ..Peer::default() })));
+        let voters = vec![voters.iter().copied().collect::<BTreeSet<_>>()];
+        let payload = EntryPayload::Membership(Membership::new(voters, nodes).unwrap());
+        Entry { log_id: LogId::new_term_index(1, index), payload }
+    };
+    store.apply_again(vec![configuration(1, &[1, 2]), configuration(2, &[1])]).await.unwrap();
+    assert_eq!(store.wait_for_vote(2).now_or_never(), Some(()));
+    assert_eq!(store.wait_for_vote(3).now_or_never(), None, "a learner has no vote");
 }
