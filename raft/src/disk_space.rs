@@ -97,8 +97,8 @@ struct SpaceEstimate {
     usage: DiskUsage,
     /// See the module's documentation. 0 if even the next snapshot lacks space.
     headroom_bytes: u64,
-    /// The free space that is left for the log if the machine writes all that it has and will be given, before the log does.
-    log_space_bytes: u64,
+    /// The size of the entries that the machine hasn't applied yet, including those on their way into the log.
+    coming_bytes: u64,
     /// The size of the log, the machine's files and the entries on their way.
     used_bytes: u64,
     /// Whether the disk is nearly full, and a snapshot would free enough to be worth it.
@@ -154,7 +154,9 @@ impl SpaceManager {
         }
         let Some(estimate) = self.estimate(None) else { return true };
         let DiskUsage { space, .. } = estimate.usage;
-        let fits = estimate.log_space_bytes >= reserved_bytes / 2 + bytes + space.log_floor_bytes();
+        // Committed entries are applied while the log still writes them, so the machine may store even these entries first.
+        let log_space_bytes = estimate.usage.log_space_bytes(estimate.coming_bytes + bytes);
+        let fits = log_space_bytes >= reserved_bytes / 2 + bytes + space.log_floor_bytes();
         let used_bytes_max = self.used_bytes_max.load(Ordering::Relaxed);
         if used_bytes_max != u64::MAX {
             return fits && estimate.used_bytes + 2 * bytes <= used_bytes_max;
@@ -191,7 +193,6 @@ impl SpaceManager {
         let reserved_bytes: u64 =
             self.reserved_bytes.iter().map(|bytes| bytes.load(Ordering::Relaxed)).sum();
         let coming_bytes = coming_bytes.unwrap_or(unapplied_bytes);
-        let log_space_bytes = usage.log_space_bytes(reserved_bytes / 2 + coming_bytes);
         let headroom_bytes = usage.headroom_bytes().saturating_sub(reserved_bytes + coming_bytes);
         let short_bytes = space.reserve_bytes + ENTRY_BYTES_MAX as u64 + space.total_bytes / 4;
         let is_short = usage.is_wanted || headroom_bytes < short_bytes;
@@ -223,7 +224,7 @@ impl SpaceManager {
         Some(SpaceEstimate {
             usage,
             headroom_bytes,
-            log_space_bytes,
+            coming_bytes: reserved_bytes / 2 + coming_bytes,
             used_bytes,
             snapshot_helps,
             purge_helps,

@@ -271,12 +271,21 @@ async fn one_behind_by(long_entries: usize) -> [Voter; 3] {
     [next, first, late]
 }
 
-// Situation: an entry fits into the free space, but the machine is about to write there. A log that finds no space stops the replica.
 #[tokio::test(start_paused = true)]
 async fn a_long_entry_waits_for_space_that_the_machine_leaves() {
+    long_entry_waits(2 << 20).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_entry_waits_until_the_machine_could_store_it_first() {
+    long_entry_waits(0).await;
+}
+
+/// An entry fits into the free space, but the machine is about to write there. A log that finds no space stops the replica.
+async fn long_entry_waits(unwritten_bytes: u64) {
     let [leader, _other, short] = three().await;
     short.probe.free_bytes.store(2 << 20, SeqCst);
-    short.probe.unwritten_bytes.store(2 << 20, SeqCst);
+    short.probe.unwritten_bytes.store(unwritten_bytes, SeqCst);
     let written = leader.replica().propose("short".into()).await.unwrap();
     short.catch_up_with(&leader).await;
     leader.replica().propose(vec![1; 1 << 20].into()).await.unwrap();
