@@ -99,6 +99,31 @@ def test_a_failure_is_final_if_the_queue_gives_up(own_server, caplog, settings, 
     assert sorted(it.job_id for it in caplog.records if it.levelname == "ERROR" and it.exc_info) == sorted(jobs)
 
 
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_heartbeat_that_overtakes_a_failure_hides_nothing(server, caplog, monkeypatch, is_async):
+    app, failures, end = quorate.App(server.address), [], quorate.aio.AsyncClient._end
+    app.on_failure(lambda job, _: failures.append(job.id))
+
+    async def overtaken(client, path, body):
+        response = await end(client, path, body)
+        job = quorate.current_job()
+        getattr(job, "_claimed", job)._lose("lost", False)
+        await client._io.sleep(0.01)  # A cancellation would arrive here.
+        return response
+
+    def blocking():
+        quorate.current_job().fail("no card", retry=False)
+
+    async def asynchronous():
+        await quorate.current_job().fail("no card", retry=False)
+
+    monkeypatch.setattr(quorate.aio.AsyncClient, "_end", overtaken)
+    job = app.task(queue="overtaken")(asynchronous if is_async else blocking).add()
+    with running(app.worker(queues=["overtaken"])):
+        until(lambda: failures == [job.id])
+    assert "lease lost" not in caplog.text
+
+
 def test_an_outage_is_one_error(caplog, monkeypatch):
     monkeypatch.setattr(sys.modules["quorate.worker"], "_OUTAGE_AFTER", 0)
     with running(quorate.Worker(print, client=quorate.AsyncClient("127.0.0.1:1", patience=0))):

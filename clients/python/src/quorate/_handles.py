@@ -86,7 +86,7 @@ class ClientProtocol(Protocol):
 
     def _send_children(self, method: str, path: str, body: bytes) -> Awaitable[dict[str, Any]]: ...
 
-    def _complete(self, end: bytes) -> Awaitable[object]: ...
+    def _complete(self, end: bytes) -> Awaitable[None]: ...
 
     async def _end(self, path: str, end: Mapping[str, Any]) -> dict[str, Any]: ...
 
@@ -186,6 +186,8 @@ class AsyncClaimed:
     #: Whether the log omits its start and end, because the worker has no task for it.
     _is_quiet = False
     _was_released = False
+    #: Whether a call that ends it is in flight, and whether a heartbeat has called it lost.
+    _is_ending = _is_reported_lost = False
     #: Whether its `print` and its log records go into its output, and how many bytes that has.
     _captures, _output_bytes = False, 0
 
@@ -243,8 +245,7 @@ class AsyncClaimed:
             body["result"] = result
         if then and (follow := [{"work_id": new_id()} | as_sent(it.get("payload"), _without_payload(it)) for it in then]):
             body["then"] = follow
-        await self._client._complete(encoded(body))
-        self._settle()
+        await self._end_by(self._client._complete(encoded(body)))
         if self._workflow is not None:
             self._workflow.after_end()
 
@@ -517,8 +518,17 @@ class AsyncClaimed:
 
     async def _end(self, path: str, body: dict[str, Any]) -> None:
         with self._pausing(body):
-            response = await self._client._end(path, {"work_id": self.id, "token": self.token} | body)
-        self._settle(response)
+            await self._end_by(self._client._end(path, {"work_id": self.id, "token": self.token} | body))
+
+    async def _end_by(self, call: Awaitable[Mapping[str, Any] | None]) -> None:
+        """Make a call that ends the job. A heartbeat can overtake its response, so a loss counts only if the call fails."""
+        self._is_ending = True
+        try:
+            self._settle(await call)
+        finally:
+            self._is_ending = False
+            if self._is_reported_lost and self.lost is None:
+                self._lose("lost", False)
 
     @contextmanager
     def _pausing(self, end: dict[str, Any]) -> Iterator[None]:
@@ -579,8 +589,10 @@ class AsyncClaimed:
         self._leases.drop(self.token)
 
     def _lose(self, why: str, at_limit: bool) -> None:
-        if self._steps is not None and why == "lost" and not at_limit and self._steps.calls.defers_loss():
-            return
+        if why == "lost" and not at_limit:
+            self._is_reported_lost = True
+            if self._is_ending or self.is_settled or (self._steps is not None and self._steps.calls.defers_loss()):
+                return
         self._has_timed_out, self.lost = at_limit, why
         if at_limit:
             log_failure(self, "exceeded its run_max", TimeoutError(f"{self.type}: the time limit (`run_max`) was reached"))
