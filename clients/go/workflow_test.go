@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"net/http"
 	"slices"
 	"strings"
 	"testing"
@@ -214,4 +215,28 @@ func TestRunNeedsNoServer(t *testing.T) {
 	equal(t, errors.Is(err, quorate.ErrWaitTimedOut), true)
 	_, err = quoratetest.Run(t, func(context.Context, *quorate.Job[any]) (any, error) { return nil, busy }, nil)
 	equal(t, err, busy)
+}
+
+func TestWorkflowLeavesADrainedWorkerAtItsNextStep(t *testing.T) {
+	ctx, client := setUp(t)
+	var steps effects
+	start := func(worker string) quorate.Task[any, int] {
+		return work(t, client, quorate.WorkerConfig{Name: worker}, func(ctx context.Context, job *quorate.Job[any]) (int, error) {
+			for n := 0; ; n++ {
+				ranOn, err := quorate.Step(ctx, fmt.Sprint(n), func(context.Context) (string, error) {
+					steps.add(worker)
+					time.Sleep(50 * time.Millisecond)
+					return worker, nil
+				})
+				if err != nil || ranOn == "second" {
+					return job.Attempt, err
+				}
+			}
+		})
+	}
+	added := must(start("first").Add(ctx, client, nil))
+	eventually(t, "a step has run", func() bool { return steps.count("first") > 0 })
+	start("second")
+	must(0, client.Do(ctx, http.MethodPost, "/workers/first/drain", map[string]any{}, nil))
+	equal(t, must(added.Result(ctx)), 1)
 }

@@ -4,8 +4,8 @@ use std::{
     collections::HashMap,
     future::pending,
     pin::pin,
-    sync::{Arc, Mutex},
-    time::Duration,
+    sync::{Arc, Mutex, OnceLock},
+    time::{Duration, Instant},
 };
 
 use quorate::{
@@ -255,4 +255,31 @@ async fn attempt_resumes_from_the_last_checkpoint() {
     })
     .await;
     assert_eq!(result, Ok(json!(2)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retry_of_another_step_does_not_cut_a_snooze_short() {
+    const SNOOZE: Duration = Duration::from_secs(2);
+    let (has_failed, snoozed_at) = (Arc::new(OnceLock::new()), Arc::new(OnceLock::new()));
+    let (result, _) = run(move |job, _| {
+        let (has_failed, snoozed_at) = (Arc::clone(&has_failed), Arc::clone(&snoozed_at));
+        async move {
+            let retries = job.step("retries", || async {
+                match has_failed.set(()) {
+                    Ok(()) => Err(Failure::retry_in("busy", NAP)),
+                    Err(()) => Ok(()),
+                }
+            });
+            let snoozes = job.step("snoozes", || async {
+                match snoozed_at.set(Instant::now()) {
+                    Ok(()) => Err(Failure::release(SNOOZE)),
+                    Err(now) => Ok(now - *snoozed_at.wait()),
+                }
+            });
+            Ok(json!(tokio::try_join!(retries, snoozes)?.1.as_secs_f64()))
+        }
+    })
+    .await;
+    let waited = Duration::from_secs_f64(result.unwrap().as_f64().unwrap());
+    assert!(waited > SNOOZE - NAP, "{waited:?}");
 }
