@@ -1,10 +1,17 @@
 //! Writes the history of a run to a file, and judges it at the same time.
+//!
+//! The checkers have their own thread. When their tables grow, they stall for up to several hundred milliseconds, and a
+//! client that waited for them would report that time as the cluster's.
 
 use std::{
     fs::{self, File},
     io::{self, BufWriter, Write as _},
     path::Path,
-    sync::{Mutex, MutexGuard},
+    sync::{
+        Mutex, MutexGuard,
+        mpsc::{SyncSender, sync_channel},
+    },
+    thread,
     time::Instant,
 };
 
@@ -20,6 +27,18 @@ use serde_json::Value;
 
 use crate::{exit::RunError, report::HISTORY};
 
+/// How many records the checkers may lag before clients wait for them.
+const LAG_MAX: usize = 16_384;
+
+/// The state of the checkers' thread.
+#[derive(Default)]
+struct Judge {
+    checker: HistoryChecker,
+    broken: Option<HistoryError>,
+}
+
+type JudgeTask = Box<dyn FnOnce(&mut Judge) + Send>;
+
 /// Shared by all clients of a run.
 pub(crate) struct Recorder {
     begun: Instant,
@@ -27,8 +46,7 @@ pub(crate) struct Recorder {
 }
 
 struct RecorderState {
-    judge: HistoryChecker,
-    broken: Option<HistoryError>,
+    judge: SyncSender<JudgeTask>,
     unwritten: Option<io::Error>,
     out: BufWriter<File>,
     next_event: u64,
@@ -43,9 +61,15 @@ impl Recorder {
         let file = folder.join(HISTORY);
         let out = fs::create_dir_all(folder).and_then(|()| File::create(&file));
         let out = out.map_err(RunError::harness(file.display().to_string()))?;
+        let (judge, tasks) = sync_channel::<JudgeTask>(LAG_MAX);
+        thread::spawn(move || {
+            let mut judge = Judge::default();
+            for task in tasks {
+                task(&mut judge);
+            }
+        });
         let inner = RecorderState {
-            judge: HistoryChecker::default(),
-            broken: None,
+            judge,
             unwritten: None,
             out: BufWriter::new(out),
             next_event: 0,
@@ -57,6 +81,13 @@ impl Recorder {
 
     fn inner(&self) -> MutexGuard<'_, RecorderState> {
         self.inner.lock().expect("nobody panics under this lock")
+    }
+
+    /// Runs `question` once the checkers have seen everything that was recorded so far.
+    fn ask<T: Send + 'static>(&self, question: impl FnOnce(&mut Judge) -> T + Send + 'static) -> T {
+        let (respond, response) = sync_channel(1);
+        self.inner().tell(move |judge| _ = respond.send(question(judge)));
+        response.recv().expect("the checkers don't panic")
     }
 
     /// The number of a new process.
@@ -74,9 +105,11 @@ impl Recorder {
         event.t = self.now();
         inner.write(&event);
         let t = event.t;
-        if inner.broken.is_none() {
-            inner.broken = inner.judge.on_event(event).err();
-        }
+        inner.tell(|judge| {
+            if judge.broken.is_none() {
+                judge.broken = judge.checker.on_event(event).err();
+            }
+        });
         t
     }
 
@@ -86,7 +119,7 @@ impl Recorder {
         let t = self.now();
         if let Some(record) = make(t) {
             inner.write(&record);
-            inner.judge.on_watched(record);
+            inner.tell(|judge| judge.checker.on_watched(record));
         }
     }
 
@@ -108,12 +141,12 @@ impl Recorder {
 
     /// Whether a promise is already broken.
     pub(crate) fn is_violated(&self) -> bool {
-        self.inner().judge.is_violated()
+        self.ask(|judge| judge.checker.is_violated())
     }
 
     /// The times without an acknowledged write, by fault.
     pub(crate) fn gaps(&self) -> Vec<WriteGapsByFaultRow> {
-        self.inner().judge.gaps()
+        self.ask(|judge| judge.checker.gaps())
     }
 
     /// Adds a write to the downstream store, with its time.
@@ -121,39 +154,47 @@ impl Recorder {
         let mut inner = self.inner();
         write.t = self.now();
         inner.write(&tagged(&write, "write"));
-        inner.judge.on_write(write);
+        inner.tell(|judge| judge.checker.on_write(write));
     }
 
     /// Adds one job of a node's final read.
     pub(crate) fn final_job(&self, line: FinalJobRecord) {
         let mut inner = self.inner();
         inner.write(&tagged(&line, "final_job"));
-        inner.judge.on_final_job(line);
+        inner.tell(|judge| judge.checker.on_final_job(line));
     }
 
     /// Adds the end of a node's final read.
     pub(crate) fn final_end(&self, end: FinalEndRecord) {
         let mut inner = self.inner();
         inner.write(&tagged(&end, "final_end"));
-        inner.judge.on_final_end(end);
+        inner.tell(|judge| judge.checker.on_final_end(end));
     }
 
     /// Ends the history, and returns the verdicts.
     pub(crate) fn finish(&self) -> Result<Vec<CheckerResult>, RunError> {
+        let (respond, response) = sync_channel(1);
         let mut inner = self.inner();
         inner.is_over = true;
-        if let Some(error) = inner.broken.take() {
+        inner.tell(move |judge| _ = respond.send(std::mem::take(judge)));
+        let judge = response.recv().expect("the checkers don't panic");
+        if let Some(error) = judge.broken {
             return Err(RunError::harness("the history is not sound")(io::Error::other(error)));
         }
         let flushed = inner.out.flush().err();
         if let Some(error) = inner.unwritten.take().or(flushed) {
             return Err(RunError::harness("writing the history")(error));
         }
-        Ok(std::mem::take(&mut inner.judge).finish())
+        Ok(judge.checker.finish())
     }
 }
 
 impl RecorderState {
+    /// Under the lock, so that the checkers get the records in the order of the file.
+    fn tell(&self, task: impl FnOnce(&mut Judge) + Send + 'static) {
+        self.judge.send(Box::new(task)).expect("the checkers don't panic");
+    }
+
     fn write(&mut self, record: &impl serde::Serialize) {
         if self.is_over {
             return;
@@ -168,4 +209,26 @@ fn tagged(record: &impl serde::Serialize, tag: &str) -> Value {
     let mut record = serde_json::to_value(record).expect("it is plain data");
     record["type"] = tag.into();
     record
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn clients_do_not_wait_for_stalled_checkers() {
+        let folder = tempfile::tempdir().unwrap();
+        let recorder = Recorder::new(folder.path(), Instant::now()).unwrap();
+        let (resume, resumed) = sync_channel(0);
+        recorder.inner().tell(move |_| resumed.recv_timeout(Duration::from_secs(30)).unwrap());
+        // A response without a request, which only the checkers notice.
+        let event = json!({"i": 0, "t": 0, "proc": 1, "node": "n1", "type": "ok", "f": "add"});
+        recorder.record(serde_json::from_value(event).unwrap());
+        resume.send(()).unwrap();
+        assert!(recorder.finish().is_err());
+    }
 }
