@@ -281,5 +281,5 @@ async fn retry_of_another_step_does_not_cut_a_snooze_short() {
     })
     .await;
     let waited = Duration::from_secs_f64(result.unwrap().as_f64().unwrap());
-    assert!(waited > SNOOZE - NAP, "{waited:?}");
+    assert!(waited + NAP > SNOOZE, "{waited:?}");
 }
