@@ -118,7 +118,9 @@ fn old_volume_returns(script: &mut Script) -> Step {
 fn removed_voter_stays_out(script: &mut Script) -> Step {
     let victim = any_host(script);
     order(script, &VoterChange::Remove { label: HOSTS[victim].to_owned() })?;
-    // No server remembers the removal then.
+    // Its log no longer shows that it had a vote, and no server remembers the removal.
+    script.sleep(Duration::from_secs(1))?;
+    script.snapshot(victim)?;
     inject(script, Fault::CrashAll)?;
     require_no_change(script)?;
     require(voters(script)?.len() < script.cluster.size(), "a removed voter has joined again")?;
