@@ -225,7 +225,7 @@ func TestWorkflowLeavesADrainedWorkerAtItsNextStep(t *testing.T) {
 			for n := 0; ; n++ {
 				ranOn, err := quorate.Step(ctx, fmt.Sprint(n), func(context.Context) (string, error) {
 					steps.add(worker)
-					time.Sleep(50 * time.Millisecond)
+					time.Sleep(50 * time.Millisecond) // The step's work. Without it, the job would soon reach its limit of steps.
 					return worker, nil
 				})
 				if err != nil || ranOn == "second" {

@@ -118,9 +118,10 @@ fn old_volume_returns(script: &mut Script) -> Step {
 fn removed_voter_stays_out(script: &mut Script) -> Step {
     let victim = any_host(script);
     order(script, &VoterChange::Remove { label: HOSTS[victim].to_owned() })?;
-    // Its log no longer shows that it had a vote, and no server remembers the removal.
+    // It may never learn of its removal, so there is no condition to wait for. If it does, the snapshot hides its earlier vote.
     script.sleep(Duration::from_secs(1))?;
     script.snapshot(victim)?;
+    // No server remembers the removal then.
     inject(script, Fault::CrashAll)?;
     require_no_change(script)?;
     require(voters(script)?.len() < script.cluster.size(), "a removed voter has joined again")?;
