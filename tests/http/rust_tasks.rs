@@ -2,9 +2,12 @@
 
 use std::{
     collections::HashMap,
-    future::pending,
+    future::{pending, ready},
     pin::pin,
-    sync::{Arc, Mutex, OnceLock},
+    sync::{
+        Arc, Mutex, OnceLock,
+        atomic::{AtomicUsize, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -40,6 +43,16 @@ impl Effects {
     }
 }
 
+async fn client_of(site: &TestNode) -> Client {
+    site.until_ready().await;
+    Client::new(Options {
+        addresses: vec![format!("http://{}", site.address).parse().unwrap()],
+        timeout: TIMEOUT,
+        patience: Options::DEFAULT_PATIENCE,
+        access_token: None,
+    })
+}
+
 /// Runs one job of a workflow. Returns its result or error, and the steps that have executed, sorted.
 async fn run<Doing>(
     workflow: impl Fn(Claimed, Effects) -> Doing + Send + Sync + 'static,
@@ -48,13 +61,7 @@ where
     Doing: Future<Output = Result<Value, Failure>> + Send + 'static,
 {
     let (site, effects) = (TestNode::start().await, Effects::default());
-    site.until_ready().await;
-    let client = Client::new(Options {
-        addresses: vec![format!("http://{}", site.address).parse().unwrap()],
-        timeout: TIMEOUT,
-        patience: Options::DEFAULT_PATIENCE,
-        access_token: None,
-    });
+    let client = client_of(&site).await;
     let of_worker = effects.clone();
     let tasks = Tasks::new()
         .on(PARENT, move |(), job| workflow(job, of_worker.clone()))
@@ -282,4 +289,25 @@ async fn retry_of_another_step_does_not_cut_a_snooze_short() {
     .await;
     let waited = Duration::from_secs_f64(result.unwrap().as_f64().unwrap());
     assert!(waited + NAP > SNOOZE, "{waited:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn released_jobs_do_not_starve_another_queue() {
+    const POLL: Task<(), ()> = Task::new("poll").queue("a");
+    let site = TestNode::start().await;
+    let (client, polls) = (client_of(&site).await, Arc::new(AtomicUsize::new(0)));
+    let of_worker = Arc::clone(&polls);
+    let tasks = Tasks::new()
+        .on(POLL, move |(), _| {
+            of_worker.fetch_add(1, Ordering::Relaxed);
+            async { Err(Failure::release(Duration::ZERO)) }
+        })
+        .on(COUNT, move |_, _| ready(Ok(polls.load(Ordering::Relaxed))));
+    POLL.add(&client, &()).await.unwrap();
+    let (added, mut result) = (COUNT.add(&client, &HashMap::new()).await.unwrap(), None);
+    Worker::new(&client, ClaimRequest::new("w".parse().unwrap()))
+        .run_tasks_until(tasks, async { result = Some(added.result(TIMEOUT).await) })
+        .await
+        .unwrap();
+    assert_eq!(result.unwrap().unwrap(), 1, "polls before the other queue's job");
 }

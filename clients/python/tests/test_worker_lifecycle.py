@@ -293,3 +293,31 @@ async def alert(job, error): print(type(error).__name__, flush=True)
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60, check=True)
     assert done.stdout == "TimeoutError\n", done.stderr
     assert [done.stderr.count(it) for it in ("won't be retried", "out of memory")] == [1, 0]
+
+
+@pytest.mark.parametrize(("concurrency", "names"), [(2, "ab"), (3, "abc")])
+def test_queues_take_turns_when_a_claim_gets_several_jobs(app, concurrency, names, monkeypatch):
+    monkeypatch.setattr(WORKER, "_PREFETCH_MAX", 0)
+    seen, barrier, queues = [], asyncio.Barrier(concurrency), [f"turns-{concurrency}-{it}" for it in names]
+
+    async def work():
+        seen.append(quorate.current_job().queue)
+        await barrier.wait()
+
+    for queue in queues:
+        app.task(queue=queue, type=queue)(work)
+        app.client.add_all([{}] * 3 * concurrency, queue=queue, type=queue)
+    app.worker(burst=True, concurrency=concurrency).run()
+    assert seen == [it for it in queues for _ in range(concurrency)] * 3
+
+
+def test_jobs_without_a_task_dont_cost_their_queue_its_turn(app):
+    seen = []
+    app.task(queue="stale", type="kept")(lambda: worker.stop())
+    for it in range(100):
+        app.task(queue="busy", type=f"busy{it}")(lambda: seen.append(1))
+    app.client.add_all([{}] * 50, queue="stale", type="old")
+    app.client.add_all([{}] * 50, queue="busy", type="busy0")
+    app.client.add({}, queue="stale", type="kept")
+    (worker := app.worker()).run()
+    assert len(seen) < 2

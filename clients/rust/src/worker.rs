@@ -18,6 +18,7 @@ use crate::{
     Client, ClientError, Coalescing,
     calls::milliseconds,
     leases::{Lease, Leases, Lost},
+    queue::QueueName,
     wire::{
         AccessToken, AddRequest, ClaimRequest, Code, CompleteRequest, Done, FailRequest,
         GrantedWork, ReleaseRequest, Work, WorkflowFailRequest,
@@ -51,7 +52,7 @@ pub struct Worker {
     client: Coalescing,
     claim: ClaimRequest,
     concurrency: usize,
-    /// The number of claims so far, if the queues take turns at being first.
+    /// The position of the queue that the next claim names first, if the queues take turns.
     rotation: Option<Arc<AtomicUsize>>,
 }
 
@@ -110,10 +111,16 @@ impl Worker {
 
     fn next_claim(&self) -> ClaimRequest {
         let mut claim = self.claim.clone();
-        let turn = self.rotation.as_ref().map_or(0, |it| it.fetch_add(1, Ordering::Relaxed));
-        let first = turn.checked_rem(claim.queues.len()).unwrap_or(0);
-        claim.queues.rotate_left(first);
+        claim.queues.rotate_left(self.rotation.as_ref().map_or(0, |it| it.load(Ordering::Relaxed)));
         claim
+    }
+
+    /// Puts a queue that was just served last, because the servers look at a queue only when those before it are empty.
+    fn rotate_past(&self, served: &QueueName) {
+        let at = self.claim.queues.iter().position(|it| it == served);
+        if let Some((first, at)) = self.rotation.as_ref().zip(at) {
+            first.store(at + 1, Ordering::Relaxed);
+        }
     }
 }
 

@@ -230,8 +230,8 @@ export class App {
     const named = queues ?? [...new Set(Array.from(this.#tasks.values(), ({ queue }) => queue))];
     const { client } = this;
     const work = (job: Claimed): Promise<unknown> => {
-      // The servers look at the first queue first, and at the others when it is empty.
-      if (queues === undefined) named.push(...named.splice(0, 1));
+      // The servers look at a queue only when those before it are empty, so the one that was just served goes last.
+      if (queues === undefined) named.push(...named.splice(0, named.indexOf(job.job.queue) + 1));
       job.captures = this.#settings.logs === true;
       return this.#do(job, client);
     };

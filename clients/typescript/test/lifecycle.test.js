@@ -178,3 +178,14 @@ test("a timeout into an unreadable queue reaches onError, and a stuck onError wa
   start(context, new Worker("moved", ({ signal }) => new Promise((resolve) => { signal.onabort = () => resolve(); }), { client: own }));
   await until("it warns", () => warnings.some((line) => line.includes("`onError` is still running")));
 });
+
+test("queues take turns when a claim gets several jobs", { timeout: 60_000 }, async () => {
+  const [app, seen] = [new App(), []];
+  for (const queue of ["turn-a", "turn-b"]) {
+    app.task(queue, () => { if (seen.push(queue) === 3) worker.stop(); }, { queue });
+    await client.addAll([1, 2, 3], { queue, type: queue });
+  }
+  const worker = app.worker({ concurrency: 2 });
+  await worker.run();
+  assert.deepEqual(seen.slice(0, 3), ["turn-a", "turn-a", "turn-b"]);
+});

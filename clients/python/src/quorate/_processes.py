@@ -327,7 +327,7 @@ def _work(
     worker._owns_process = worker._is_replaced = True
     worker._is_forked = not isinstance(app, bytes)
     # If all processes began with the same queue, those that do a single job would never get to the others.
-    worker._turn(number)
+    worker._queues = worker._rotated(number)
 
     def report_addresses() -> None:
         nonlocal addresses

@@ -786,7 +786,8 @@ class _AppWorker(Worker):
         return [it.flush for it in self._app._tracers.values()]
 
     def _function_for(self, job: AsyncClaimed) -> Callable[[Any], Any]:
-        self._turn(1)
+        # The servers look at a queue only when those before it are empty, so the one that was just served goes last.
+        self._queues = self._rotated(1, job.queue)
         if self._app.logs:
             job._captures = True
         if self._app._on_failure.all:

@@ -197,11 +197,11 @@ class Worker:
             f"queues: {listed(self._queues)}; tasks: {listed(self._types)}; concurrency: {self._concurrency}"
         )
 
-    def _turn(self, turns: int) -> None:
-        """Put a later queue first, if the queues take turns. The servers look at the others only when the first is empty."""
-        if self._takes_turns:
-            first = turns % len(self._queues)
-            self._queues = (*self._queues[first:], *self._queues[:first])
+    def _rotated(self, steps: int, start: str = "") -> tuple[str, ...]:
+        """Return its queues, beginning `steps` after the queue `start` or the first one, if they take turns."""
+        queues = self._queues
+        first = (steps + (queues.index(start) if start in queues else 0)) % len(queues) if self._takes_turns else 0
+        return (*queues[first:], *queues[:first])
 
     def add(self, payload: Any = None, **options: Unpack[JobOptions]) -> Added:
         """Add a job for it, to the first of its queues."""
@@ -286,6 +286,8 @@ class _WorkerRun:
         self._overdue: set[asyncio.Task[None]] = set()
         #: The types that the next claims ask for, so that no number of jobs without a task can starve the others.
         self._preferred_types: list[str] = []
+        #: The queue of the last job without a task. It keeps its turn for those claims.
+        self._preferred_queue = ""
         #: How many jobs had no task, how many claims got no job, and how many of those in a row while a burst was idle.
         self._unknown_jobs = self._empty_claims = self._idle_claims = 0
         self._has_had_job = False
@@ -628,6 +630,8 @@ class _WorkerRun:
                 claim["work_types"] = self._worker._types[self._empty_claims % lists :: lists]
         elif types := self._preferred_types:
             claim["work_types"], self._preferred_types, waits, is_last = types[:TYPES_MAX], types[TYPES_MAX:], 0, False
+            if self._worker._takes_turns:
+                claim["queues"] = self._worker._rotated(0, self._preferred_queue)
         try:
             is_empty = not await self._take(claim, lambda: self._client._claim(claim, waits))
             self._empty_claims += is_empty
@@ -678,7 +682,7 @@ class _WorkerRun:
         elif (failed := job._failure if job.is_settled else error) is not None:
             log_failure(job, f"failed after {lasted:.3f} s", failed)
         elif job._is_quiet:
-            self._preferred_types = self._preferred_types or self._worker._types
+            self._preferred_types, self._preferred_queue = self._preferred_types or self._worker._types, job.queue
             self._unknown_jobs += 1
             self.jobs_left += 1
         elif log.isEnabledFor(logging.INFO):

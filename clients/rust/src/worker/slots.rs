@@ -152,6 +152,7 @@ where
             self.is_accepted.fetch_or(claimed.is_ok(), Ordering::Relaxed);
             match claimed {
                 Ok(Some(Work::Granted(work))) => {
+                    self.worker.rotate_past(&work.queue);
                     let job = Claimed::new(
                         self.worker.client.clone(),
                         &self.leases,
