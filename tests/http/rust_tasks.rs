@@ -13,9 +13,10 @@ use std::{
 
 use quorate::{
     client::{Claimed, Client, Failure, Options, Task, TaskError, Tasks, Worker},
-    wire::ClaimRequest,
+    wire::{ClaimRequest, CompleteRequest},
 };
 use serde_json::{Value, json};
+use tokio::{sync::Notify, time::timeout};
 
 use crate::support::{TIMEOUT, TestNode};
 
@@ -179,7 +180,7 @@ async fn step_that_is_not_polled_does_not_keep_the_slot() {
 async fn step_that_timed_out_stays_failed() {
     let ended = run(|job, effects| async move {
         let limit = if effects.0.lock().unwrap().is_empty() { NAP * 5 } else { TIMEOUT };
-        let ended = tokio::time::timeout(limit, effects.step(&job, "hangs")).await;
+        let ended = timeout(limit, effects.step(&job, "hangs")).await;
         job.sleep("nap", NAP).await?;
         Ok(matches!(ended, Ok(Ok(()))).into())
     });
@@ -310,4 +311,35 @@ async fn released_jobs_do_not_starve_another_queue() {
         .await
         .unwrap();
     assert_eq!(result.unwrap().unwrap(), 1, "polls before the other queue's job");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn heartbeat_that_overtakes_a_completion_does_not_stop_the_function() {
+    let site = TestNode::start().await;
+    let (client, follow_up) = (client_of(&site).await, Arc::new(Notify::new()));
+    let (other, of_worker) = (client.clone(), Arc::clone(&follow_up));
+    let tasks = Tasks::new().on(PARENT, move |(), job| {
+        let (other, follow_up) = (other.clone(), Arc::clone(&of_worker));
+        async move {
+            // The servers have the completion, but the function's call doesn't return yet.
+            let mut completion = pin!(job.complete(&(), vec![]));
+            tokio::select! {
+                biased;
+                _ = &mut completion => panic!("the first poll can't have a response"),
+                () = ready(()) => {}
+            }
+            let (work_id, token) = (job.work_id.clone(), job.token);
+            other.complete(&CompleteRequest { work_id, token, result: None, then: vec![] }).await?;
+            job.progress(&1)?;
+            assert!(timeout(3 * NAP, job.lost()).await.is_err());
+            completion.await?;
+            follow_up.notify_one();
+            Ok(Value::Null)
+        }
+    });
+    PARENT.add(&client, &()).await.unwrap();
+    Worker::new(&client, ClaimRequest::new("w".parse().unwrap()))
+        .run_tasks_until(tasks, async { timeout(TIMEOUT, follow_up.notified()).await.unwrap() })
+        .await
+        .unwrap();
 }

@@ -11,6 +11,7 @@ from test_examples import running
 
 import quorate
 from quorate._failures import described
+from quorate._heartbeat import _GRACE
 
 
 def test_only_a_final_failure_is_an_error(server, caplog, monkeypatch):
@@ -122,6 +123,27 @@ def test_a_heartbeat_that_overtakes_a_failure_hides_nothing(server, caplog, monk
     with running(app.worker(queues=["overtaken"])):
         until(lambda: failures == [job.id])
     assert "lease lost" not in caplog.text
+
+
+def test_run_max_ends_with_the_job_if_a_heartbeat_overtakes_its_completion(server, caplog, monkeypatch):
+    app, complete, done = quorate.App(server.address), quorate.aio.AsyncClient._complete, threading.Event()
+
+    async def overtaken(client, body):
+        await complete(client, body)
+        (job := quorate.current_job()).progress(1)
+        await asyncio.to_thread(until, lambda: job._is_reported_lost)
+
+    @app.task(queue="follows-up", run_max=2)
+    async def follow_up():
+        await quorate.current_job().complete()
+        await asyncio.sleep(3 + _GRACE)
+        done.set()
+
+    monkeypatch.setattr(quorate.aio.AsyncClient, "_complete", overtaken)
+    follow_up.add()
+    with running(app.worker()):
+        assert done.wait(30)
+    assert "run_max" not in caplog.text
 
 
 def test_an_outage_is_one_error(caplog, monkeypatch):

@@ -2,6 +2,7 @@
 
 use std::{
     fmt,
+    future::pending,
     ops::Deref,
     sync::{
         Arc, OnceLock,
@@ -12,7 +13,11 @@ use std::{
 
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::value::{RawValue, to_raw_value};
-use tokio::{signal, sync::watch, time::sleep};
+use tokio::{
+    signal,
+    sync::{Mutex, watch},
+    time::{sleep, timeout},
+};
 
 use crate::{
     Client, ClientError, Coalescing,
@@ -40,6 +45,8 @@ pub use workflow::{Children, Message};
 const CLAIM_WAITS_MS: u64 = 20_000;
 /// The pause after a call that failed.
 const PAUSE: Duration = Duration::from_secs(1);
+/// How long a reported loss waits for the response to the function's own completion.
+const COMPLETION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs a function for each job, and keeps the jobs' leases meanwhile.
 ///
@@ -173,6 +180,8 @@ struct ClaimedJobInner {
     /// Whether the function has been called, or never will be.
     is_decided: AtomicBool,
     is_settled: AtomicBool,
+    /// Whether the function has completed the job. Locked while that call is in flight.
+    is_completed: Mutex<bool>,
     /// Whether the function has called `wait`, and has no response yet.
     is_in_wait: AtomicBool,
     /// Whether the function has saved a step or a checkpoint.
@@ -213,6 +222,7 @@ impl Claimed {
                 client,
                 is_decided,
                 is_settled,
+                is_completed: Mutex::default(),
                 is_in_wait,
                 has_saved,
                 is_ending,
@@ -247,7 +257,13 @@ impl Claimed {
     /// Waits until the job is lost. The function itself is then dropped, but tasks that it has started may need to
     /// know.
     pub async fn lost(&self) -> Lost {
-        self.claimed.lease.lost().await
+        let why = self.claimed.lease.lost().await;
+        // A heartbeat can overtake the response to a completion.
+        let is_completed = timeout(COMPLETION_TIMEOUT, self.claimed.is_completed.lock());
+        if why == Lost::Taken && is_completed.await.is_ok_and(|it| *it) {
+            pending::<()>().await;
+        }
+        why
     }
 
     /// Completes the job before the function ends, and adds the jobs in `then` in the same step, so that no job is lost
@@ -262,7 +278,9 @@ impl Claimed {
     ) -> Result<(), Failure> {
         let result = to_raw_value(result)?;
         let request = CompleteRequest { then, ..self.completion(Some(result)) };
+        let mut is_completed = self.claimed.is_completed.lock().await;
         self.claimed.client.complete(request).await?;
+        *is_completed = true;
         self.settled();
         Ok(())
     }

@@ -10,7 +10,7 @@ import { failureOf, type Failure } from "./failures.js";
 import { rethrowWithOptionNames } from "./field-names.js";
 import { redirectProperties } from "./foreign-members.js";
 import {
-  newRunStates, RunState, runStateAt, setIfOpen, type HeartbeatCommand, type LostLease, type RunStateSlot,
+  newRunStates, replace, RunState, runStateAt, setIfOpen, type HeartbeatCommand, type LostLease, type RunStateSlot,
 } from "./heartbeat-messages.js";
 import { asItems, jobOf, type Job, type Json, type NewJob, type RawJob, type State } from "./jobs.js";
 import { changeOf, resultOf } from "./json.js";
@@ -133,6 +133,8 @@ export class Claimed {
   #interruption: Suspended | Refuse | undefined;
   /** Set during a call that may release the job: a heartbeat can report that release as a loss before the response arrives. */
   #deferredLosses: Why[] | undefined;
+  /** Whether a call that ends it is in flight, and whether a heartbeat has called it lost meanwhile. */
+  #ending: { isReportedLost: boolean } | undefined;
 
   constructor(client: ClaimingClient, raw: RawJob, runState?: RunStateSlot) {
     this.#client = client;
@@ -170,6 +172,10 @@ export class Claimed {
       return;
     }
     const isNew = this.#why === undefined;
+    if (isNew && why === "lost" && this.#ending && !this.isSettled) {
+      this.#ending.isReportedLost = true;
+      return;
+    }
     if (isNew) this.onLose?.();
     this.#why ??= why;
     this.#losing?.abort(new DOMException(`job ${this.id}: ${LOSSES[this.#why]}`, "AbortError"));
@@ -262,8 +268,7 @@ export class Claimed {
   async #complete(result: unknown, follow?: RawJob[]): Promise<void> {
     const { body, noting } = this.#completion(result, follow);
     if (noting !== undefined) await noting;
-    await this.#client.settle(body, follow);
-    this.#end();
+    await this.#endBy(this.#client.settle(body, follow));
   }
 
   /** Ends the attempt. The job is tried again after its backoff or `retryInMs`, unless `retry` is false. It can pause its share. */
@@ -547,9 +552,7 @@ export class Claimed {
   /** Repeats the call without the fields that an older cluster refuses. */
   async #send(path: string, body: Record<string, unknown>): Promise<unknown> {
     try {
-      const response = await this.#client.call("POST", path, { work_id: this.id, token: this.token, ...body });
-      this.#end();
-      return response;
+      return await this.#endBy(this.#client.call("POST", path, { work_id: this.id, token: this.token, ...body }));
     } catch (error) {
       const field = error instanceof ApiError && error.details["field"];
       if ((field === "reason" || field === "unstarted") && body[field] !== undefined) {
@@ -562,8 +565,23 @@ export class Claimed {
     }
   }
 
+  /** Awaits a call that ends the job. A heartbeat can overtake its response, so a loss counts only if the call fails. */
+  async #endBy<Response>(call: Promise<Response>): Promise<Response> {
+    const ending = (this.#ending ??= { isReportedLost: false });
+    try {
+      const response = await call;
+      this.#end();
+      return response;
+    } finally {
+      this.#ending = undefined;
+      if (ending.isReportedLost && !this.isSettled) this.lose("lost");
+    }
+  }
+
   #end(): void {
     this.isSettled = true;
+    // The time limit ends with the job, even if a heartbeat has called it lost.
+    if (this.#runState && !replace(this.#runState, RunState.TakenStrictly, RunState.Over)) replace(this.#runState, RunState.Taken, RunState.Over);
     this.#client.drop(this);
     // A suspension interrupts it in `lose`.
     if (this.#deferredLosses === undefined) this.#workflow?.interrupt();

@@ -16,7 +16,7 @@ export const RunState = {
   TakenStrictly: 2,
   /** The heartbeater requeues the job, or all jobs of the claim. */
   Requeued: 3,
-  /** The claim has brought the worker no job, or the job's function has ended. */
+  /** The claim has brought the worker no job, or the job or its function has ended. */
   Over: 4,
   /** The job's function still runs after its time limit. */
   Overdue: 5,

@@ -90,6 +90,30 @@ test("a last time limit is logged, whether or not the function ends", async () =
   }));
 });
 
+test("a heartbeat that overtakes a job's own end neither aborts its function nor keeps its time limit", async (context) => {
+  const ends = { complete: ["settle", (job) => job.complete()], fail: ["call", (job) => job.fail("no")], release: ["call", (job) => job.release(60_000)] };
+  await Promise.all(Object.entries(ends).map(async ([queue, [method, end]]) => {
+    const own = new Client();
+    await client.add(1, { queue, runMaxMs: 2000, backoff: { initialMs: 60_000 } });
+    let seen;
+    const worker = new Worker(queue, async (job) => {
+      worker.stop();
+      const [send, { mock }] = [own[method].bind(own), context.mock.method(job, "lose")];
+      context.mock.method(own, method, async (...request) => {
+        const response = await send(...request);
+        job.progress(1);
+        await until("the heartbeat reports the loss", () => mock.callCount());
+        return response;
+      });
+      await end(job);
+      await pause(2500);
+      seen = [job.signal.aborted, job.isOverdue];
+    }, { client: own, onError() {} });
+    await worker.run();
+    assert.deepEqual(seen, [false, false], queue);
+  }));
+});
+
 test("if `onError` fails, the console gets the error without the token", async (context) => {
   const { mock } = context.mock.method(console, "error", () => undefined);
   await fail(() => { throw new Refuse(`bad ${server.token}`); }, {}, {}, () => Promise.reject(new Error("no logger")));

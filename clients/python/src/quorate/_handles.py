@@ -561,7 +561,7 @@ class AsyncClaimed:
         return False
 
     def _return(self) -> None:
-        """Mark that the job's function no longer occupies a slot of the worker."""
+        """Tell the heartbeat process to stop watching the job's function."""
         if (run_states := self._leases.shared.run_states)[self._slot] == -self.token:
             run_states[self._slot] = 0
 
@@ -586,6 +586,7 @@ class AsyncClaimed:
 
     def _settle(self, response: Mapping[str, Any] | None = None) -> None:
         self.is_settled, self._was_last_attempt = True, bool(response and response.get("last_attempt"))
+        self._return()  # The time limit ends with the job, even if a heartbeat has called it lost.
         self._leases.drop(self.token)
 
     def _lose(self, why: str, at_limit: bool) -> None:
