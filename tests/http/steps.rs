@@ -108,7 +108,13 @@ async fn a_retry_of_a_queue_goes_in_steps_by_dependencies() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bulk_retry_and_a_bulk_cancel_go_in_steps_by_dependencies() {
     let site = site().await;
-    failed_dependents(&site).await;
+    let jobs = failed_dependents(&site).await;
+    let dry = json!({"do": "retry", "where": {"queue": "q"}, "dry_run": true, "limit": 25});
+    let first = site.call("/work/bulk", dry).await;
+    assert_eq!((&first["count"], &first["work_ids"]), (&json!(25), &json!(jobs[..10])));
+    let rest =
+        json!({"do": "retry", "where": {"queue": "q"}, "dry_run": true, "after": first["next"]});
+    assert_eq!(site.call("/work/bulk", rest).await["work_ids"], json!(jobs[25..]));
     for action in ["retry", "cancel"] {
         let before = entries(&site).await;
         let done = site.call("/work/bulk", json!({"do": action, "where": {"queue": "q"}})).await;

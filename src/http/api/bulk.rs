@@ -241,12 +241,21 @@ async fn find(
         let left = limit - jobs.len();
         let unnamed = NAMED_MAX - named.len();
         let looked = |state: &State, filter: &Filter| {
-            let (found, next) = state.numbers(filter, after, left);
+            let (mut found, mut next) = state.numbers(filter, after, left);
+            let count = |job| visited_dependencies(state, action, job);
+            // A dry run checks the dependencies within this read, which holds up writes.
+            if is_dry && *action == BulkAction::Retry {
+                let cost = |job| JobActionCost { bytes: 0, dependencies: count(job) };
+                let mut cut = steps::cut(found.iter().map(|job| (*job, cost(*job))));
+                if cut.len() > 1 {
+                    found = cut.swap_remove(0);
+                    next = found.last().copied();
+                }
+            }
             let ids = found.iter().filter_map(|number| state.id_of(*number));
             let (skipped, ids): (Vec<_>, Vec<_>) =
                 ids.partition(|id| is_dry && is_skipped(state, action, id));
             let ids: Vec<JobId> = ids.into_iter().take(unnamed).cloned().collect();
-            let count = |job| visited_dependencies(state, action, job);
             let found: Vec<_> = found.into_iter().map(|job| (job, count(job))).collect();
             (found, skipped.len(), ids, next)
         };
