@@ -46,6 +46,7 @@ def send(to): ...
         (lambda: app.run(max_tasks_per_child=1), "use `jobs_per_process`"),
         (lambda: app.worker(queue="a"), "use `queues`"),
         (lambda: app.worker(exclude_queues=["default"]), "leaves no named queue"),
+        (lambda: app.worker(queues=[f"q{it}" for it in range(101)]), "at most 100 queues"),
         (lambda: app.client.add_all([1], eta=1), "use `run_at`"),
         (lambda: app.client.claim(tpyes=["a"]), "use `types`"),
         (lambda: app.client.set_schedule("a", tz="UTC"), "use `time_zone`"),

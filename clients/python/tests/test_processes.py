@@ -291,6 +291,16 @@ def test_fresh_processes_take_turns_at_queues(start, tmp_path):
     assert worker.wait(20) == 0
 
 
+def test_empty_queues_give_fresh_processes_no_extra_turns(start, tmp_path):
+    clock = "for name in 'abcd':\n    app.task(queue=name, type=name)(lambda: time.time())\n"
+    (tmp_path / "program.py").write_text(f"{TASKS}{clock}{MAIN}app.run(processes=1, jobs_per_process=1)")
+    [first, second], [other] = jobs("c", 2, queue="c"), jobs("d", queue="d")
+    worker = start("program.py")
+    assert first.result(60) < other.result(60) < second.result(60)
+    worker.terminate()
+    assert worker.wait(20) == 0
+
+
 def test_a_fresh_process_follows_a_leaked_thread_and_a_crash(start, tmp_path, capfd):
     shorter = "import quorate._processes\nquorate._processes._EXIT_TIMEOUT = 0.5\n"
     (tmp_path / "tasks.py").write_text(TASKS + LEAKS + shorter)

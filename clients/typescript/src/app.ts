@@ -29,6 +29,8 @@ import { RUN_OPTIONS, Worker, type WorkerOptions } from "./worker.js";
 
 /** The tag of a job whose input is `undefined`. Its payload is `null`, for which a parameter wouldn't take its default. */
 const NO_INPUT = "quorate.input";
+/** The most queues that one claim names. */
+const QUEUES_MAX = 100;
 
 /** How the jobs of a task are added, unless a call says otherwise. With `cron` or `everyMs` the task also runs by itself. */
 export interface TaskOptions
@@ -228,6 +230,7 @@ export class App {
       if (problem !== undefined) throw new TypeError(problem);
     }
     const named = queues ?? [...new Set(Array.from(this.#tasks.values(), ({ queue }) => queue))];
+    if (named.length > QUEUES_MAX) throw new TypeError(`a worker serves at most ${QUEUES_MAX} queues, not ${named.length}; choose some with \`queues\``);
     const { client } = this;
     const work = (job: Claimed): Promise<unknown> => {
       // The servers look at a queue only when those before it are empty, so the one that was just served goes last.

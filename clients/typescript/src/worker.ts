@@ -296,11 +296,7 @@ export class Worker {
     const runState = this.#options.killWhenBlocked === true ? RunState.TakenStrictly : RunState.Taken;
     signal.addEventListener("abort", () => { wake(); });
     const pauses = new SharePauseTracker(() => { wake(); });
-    const freeCapacity = (): number => {
-      // Short jobs are prefetched. Longer ones could run elsewhere meanwhile.
-      const prefetch = Math.min(Math.floor((this.#concurrency * PREFETCH_WINDOW) / Math.max(this.#meanDurationMs, 0.001)), PREFETCH_MAX);
-      return this.#concurrency + (this.#prefetchCooldown > 0 ? 0 : prefetch) - this.#underWay.size - ready.length;
-    };
+    const freeCapacity = (): number => this.#concurrency + this.#prefetch - this.#underWay.size - ready.length;
     const keep = (claimed: Promise<Claimed[]>): void => {
       const take = async (jobs: Claimed[]): Promise<void> => {
         const freeSlots = this.#concurrency - this.#underWay.size - ready.length;
@@ -350,7 +346,8 @@ export class Worker {
         });
         this.#underWay.set(job, doing);
       }
-      const most = freeCapacity();
+      // Two claims share the buffer. If a large and a small one alternated, the same queue could always get the small one.
+      const most = Math.min(freeCapacity(), this.#tasks && this.#queues.length > 1 ? this.#concurrency + Math.floor(this.#prefetch / 2) : Infinity);
       if (claiming === undefined && !pauses.isUnderWay && most > 0) keep(this.#claim(most));
       await woken;
     }
@@ -369,6 +366,12 @@ export class Worker {
     const held = Array.from(this.#underWay.keys()).filter((job) => job.isHeld);
     await finishesWithin(REQUEUE_TIMEOUT, requeue(held, { reason: STOPPING }));
     for (const job of held) job.lose("released");
+  }
+
+  /** How many jobs may wait for a slot. Only short ones do: longer ones could run elsewhere meanwhile. */
+  get #prefetch(): number {
+    const prefetch = Math.floor((this.#concurrency * PREFETCH_WINDOW) / Math.max(this.#meanDurationMs, 0.001));
+    return this.#prefetchCooldown > 0 ? 0 : Math.min(prefetch, PREFETCH_MAX);
   }
 
   /** Which jobs the worker claims. */

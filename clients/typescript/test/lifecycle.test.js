@@ -189,3 +189,23 @@ test("queues take turns when a claim gets several jobs", { timeout: 60_000 }, as
   await worker.run();
   assert.deepEqual(seen.slice(0, 3), ["turn-a", "turn-a", "turn-b"]);
 });
+
+test("one queue's claim leaves half of the prefetch buffer to the next queue", { timeout: 60_000 }, async (context) => {
+  const app = new App();
+  let left = 2000;
+  for (const queue of ["half-a", "half-b"]) {
+    app.task(queue, () => { if ((left -= 1) === 0) worker.stop(); }, { queue });
+    await client.addAll(Array(1000).fill(1), { queue, type: queue });
+  }
+  const { mock } = context.mock.method(app.client, "claim");
+  const worker = app.worker({ concurrency: 50 });
+  await worker.run();
+  const largest = Math.max(...mock.calls.map((call) => call.arguments[0].most));
+  assert.ok(largest <= 50 + 256 / 2, `${largest} jobs`);
+});
+
+test("a worker for too many queues says how to choose some", () => {
+  const app = new App();
+  for (let n = 0; n <= 100; n += 1) app.task(`t${n}`, () => 1, { queue: `q${n}` });
+  assert.throws(() => app.worker(), /at most 100 queues, not 101; choose some with `queues`/);
+});

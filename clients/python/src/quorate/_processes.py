@@ -62,8 +62,8 @@ class Supervisor:
         if jobs_max is not None and (not isinstance(jobs_max, int) or jobs_max < 1):
             raise ValueError(f"jobs_per_process must be an integer of at least 1, got {jobs_max!r}")
         self._app, self._count, self._options, self._jobs_max = app, count, options, jobs_max
-        #: How many processes were started.
-        self._started = 0
+        #: The position of the queue with which the next process begins.
+        self._turn = 0
         self._children: list[_WorkerProcess] = []
         self._reports: list[threading.Thread] = []
         self._backoff = self._next_at = 0.0
@@ -125,12 +125,13 @@ class Supervisor:
                 self._outline = None
             if code is not None:
                 self._children.remove(child)
+                self._turn = self._turn if child.next_turn is None else child.next_turn
                 self._replace(child, code)
 
     def _start(self) -> None:
-        child = _WorkerProcess(self._pickled or self._app, self._outline, self._options, self._jobs_max, self._started)
+        child = _WorkerProcess(self._pickled or self._app, self._outline, self._options, self._jobs_max, self._turn)
         self._children.append(child)
-        self._started += 1
+        self._turn += 1
         if self._ends_at is not None:
             child.stop()  # The signal came while it started.
 
@@ -203,7 +204,7 @@ class _WorkerProcess:
     """The supervisor's handle of a worker process."""
 
     def __init__(
-        self, app: App | bytes, outline: list[str] | None, options: Mapping[str, Any], jobs_max: int | None, number: int
+        self, app: App | bytes, outline: list[str] | None, options: Mapping[str, Any], jobs_max: int | None, turn: int
     ) -> None:
         self.is_spawned = isinstance(app, bytes)
         #: Its messages: whether it has loaded the app, why it hasn't, and an error that ends the whole worker.
@@ -218,9 +219,11 @@ class _WorkerProcess:
         self.addresses: KnownAddresses = {}
         #: Once it has done all the jobs that it may: when it is killed, because a leaked thread can keep it from ending.
         self.ends_by: float | None = None
+        #: Also then: the position of the queue that it would have served next.
+        self.next_turn: int | None = None
         context: Any = multiprocessing.get_context("spawn" if self.is_spawned else "fork")
         self._status_pipe, status_pipe = context.Pipe(duplex=False)
-        arguments = app, outline, options, jobs_max, number, status_pipe, multiprocessing.get_start_method(), known_addresses()
+        arguments = app, outline, options, jobs_max, turn, status_pipe, multiprocessing.get_start_method(), known_addresses()
         self.process = context.Process(target=_work, args=(*arguments, self.jobs))
         with status_pipe:
             self.process.start()
@@ -300,13 +303,13 @@ def _work(
     outline: list[str] | None,
     options: Mapping[str, Any],
     jobs_max: int | None,
-    number: int,
+    turn: int,
     status_pipe: Any,
     start_method: str,
     addresses: KnownAddresses,
     jobs: RunningJobs,
 ) -> None:
-    """Run a worker process. `number` counts the processes that were started before it."""
+    """Run a worker process. `turn` is the position of the queue with which it begins."""
     if hasattr(os, "setpgrp"):
         os.setpgrp()
     # The pools of tasks start their processes as they would in the parent.
@@ -327,7 +330,7 @@ def _work(
     worker._owns_process = worker._is_replaced = True
     worker._is_forked = not isinstance(app, bytes)
     # If all processes began with the same queue, those that do a single job would never get to the others.
-    worker._queues = worker._rotated(number)
+    queues, worker._queues = worker._queues, worker._rotated(turn)
 
     def report_addresses() -> None:
         nonlocal addresses
@@ -361,4 +364,5 @@ def _work(
     if not run.jobs_left:
         report_addresses()
         with suppress(OSError):  # The parent may have died.
+            status_pipe.send(("next_turn", queues.index(worker._queues[0]) if queues else 0))
             status_pipe.send(("ends_by", monotonic() + _EXIT_TIMEOUT))

@@ -47,7 +47,7 @@ from .client import Added, Claimed, Client
 from .errors import Refuse
 from .jobs import Ability, Job, JobOptions, Seconds, check_ability, merged_options, milliseconds
 from .schedules import ScheduleOptions
-from .worker import TYPES_MAX, Worker, is_coroutine_function, refuse_generator
+from .worker import QUEUES_MAX, TYPES_MAX, Worker, is_coroutine_function, refuse_generator
 
 P = ParamSpec("P")
 #: What a task's job produces, and what a plain call returns: the same, or the coroutine of an `async` function.
@@ -766,6 +766,10 @@ class _AppWorker(Worker):
         claimed = [it for it in queues or named if it not in excluded]
         if excluded and not claimed:
             raise ValueError("exclude_queues leaves no named queue; list the queues to work on in `queues` (--queues)")
+        if len(claimed) > QUEUES_MAX:
+            raise ValueError(
+                f"a worker serves at most {QUEUES_MAX} queues, not {len(claimed)}; choose some with `queues` (--queues)"
+            )
         for name in set(excluded) - {*queues, *named}:
             warn_ignored(f"exclude_queues={name}", f"the worker's queues are {', '.join(claimed)}")
         super().__init__(app._release_unknown, *claimed, **options)

@@ -46,8 +46,8 @@ from .client import Added, Claimed, Client
 from .errors import ApiError, InvalidArgument, NotPermitted, QuorateError, Retry, StaleToken, TooLarge
 from .jobs import Ability, JobOptions, Seconds, check_ability, milliseconds
 
-#: The most types that one claim names.
-TYPES_MAX = 100
+#: The most types, and the most queues, that one claim names.
+TYPES_MAX = QUEUES_MAX = 100
 #: How long one claim waits for jobs, s.
 _CLAIM_WAIT = 20.0
 #: The same for a `burst` worker while it has jobs, and before it exits, s.
