@@ -136,7 +136,7 @@ def test_run_max_ends_with_the_job_if_a_heartbeat_overtakes_its_completion(serve
     @app.task(queue="follows-up", run_max=2)
     async def follow_up():
         await quorate.current_job().complete()
-        await asyncio.sleep(3 + _GRACE)
+        await asyncio.sleep(3 + _GRACE)  # The time limit must pass without effect, so there is no condition to wait for.
         done.set()
 
     monkeypatch.setattr(quorate.aio.AsyncClient, "_complete", overtaken)

@@ -106,6 +106,7 @@ test("a heartbeat that overtakes a job's own end neither aborts its function nor
         return response;
       });
       await end(job);
+      // The time limit must pass without effect, so there is no condition to wait for.
       await pause(2500);
       seen = [job.signal.aborted, job.isOverdue];
     }, { client: own, onError() {} });

@@ -219,7 +219,7 @@ class _WorkerProcess:
         self.addresses: KnownAddresses = {}
         #: Once it has done all the jobs that it may: when it is killed, because a leaked thread can keep it from ending.
         self.ends_by: float | None = None
-        #: Also then: the position of the queue that it would have served next.
+        #: The position of the queue that it would have served next, once it has done all the jobs that it may.
         self.next_turn: int | None = None
         context: Any = multiprocessing.get_context("spawn" if self.is_spawned else "fork")
         self._status_pipe, status_pipe = context.Pipe(duplex=False)
