@@ -46,6 +46,11 @@ const IDLE_MAX: Duration = Duration::from_millis(400);
 /// many more handshakes would take most of the CPU.
 const PLAIN_IDLE_MAX: Duration = Duration::from_millis(200);
 
+/// How long a client keeps an idle connection to the current cluster.
+pub(super) fn idle_max() -> Duration {
+    if encryption().is_some() { IDLE_MAX } else { PLAIN_IDLE_MAX }
+}
+
 /// The queue of the writes through each node.
 const BARRIER: &str = "barrier";
 
@@ -366,10 +371,9 @@ impl RecordingClient {
 
     /// The kept connection, or a new one. A node that has ended it, or takes none, is left for the next.
     async fn connection(&mut self) -> Result<Connection, TransportError> {
-        let idle_max = if encryption().is_some() { IDLE_MAX } else { PLAIN_IDLE_MAX };
         match self.connection.take() {
             Some((kept, _)) if kept.has_ended() => self.leave(),
-            Some((kept, since)) if since.elapsed() < idle_max => return Ok(kept),
+            Some((kept, since)) if since.elapsed() < idle_max() => return Ok(kept),
             _ => {}
         }
         for _ in 0..self.context.nodes.len() {

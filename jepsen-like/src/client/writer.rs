@@ -20,13 +20,15 @@ use tokio::{task::JoinSet, time::sleep_until};
 
 use super::{
     PAYLOAD_BYTES,
-    caller::{CallOutcome, ClientContext, RecordingClient},
+    caller::{CallOutcome, ClientContext, RecordingClient, idle_max},
 };
 use crate::{background::BackgroundThread, exit::RunError, recorder::Recorder};
 
-/// The interval at which each open connection is used again. It is shorter than the idle limit and longer than most
-/// stalls, so that every waiting write has a connection.
-const ROUND: Duration = Duration::from_millis(320);
+/// The interval at which each open connection is used again. It is shorter than the idle limit, so that a write needn't
+/// connect, and longer than most stalls, so that every waiting write has a connection.
+fn round() -> Duration {
+    idle_max() * 4 / 5
+}
 
 /// A running writer. It writes through one node.
 pub(crate) struct ProbeWriter {
@@ -74,7 +76,7 @@ impl ProbeWriter {
         let written = Arc::clone(&writes);
         let background = BackgroundThread::start_async("writer", move |is_over| async move {
             let mut idle = VecDeque::new();
-            for number in 0..(ROUND.as_millis() / every.as_millis().max(1)).max(1) {
+            for number in 0..(round().as_millis() / every.as_millis().max(1)).max(1) {
                 let number = usize::try_from(number).expect("few");
                 let mut caller = RecordingClient::new(&context, number, every);
                 if !caller.connect().await {
