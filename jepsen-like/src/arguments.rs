@@ -10,7 +10,7 @@ use crate::{
     network::DnsHealth,
     scenario::{
         GarbageDatagramArgs, KeysAndSharesArgs, PacketLossArgs, RefusePairArgs, RunArgs, SoakArgs,
-        UpgradeArgs, VictimRole, WriteGapGoal,
+        UpgradeArgs, VictimRole, WRITE_EVERY_MS, WriteGapGoal,
     },
 };
 
@@ -130,6 +130,9 @@ pub(crate) struct FailoverArgs {
     /// State of DNS during a fault of a node, comma-separated: one row for each, and host names for the nodes
     #[arg(long, value_enum, value_delimiter = ',', value_name = "STATE")]
     pub(crate) dns: Vec<DnsHealth>,
+    /// Interval of the writer in ms, and so the precision of the gaps. Raise it for a debug build or a busy machine
+    #[arg(long, default_value_t = WRITE_EVERY_MS, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..=100))]
+    pub(crate) write_every: u64,
     /// Number of trials
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..=10_000))]
     pub(crate) trials: u16,

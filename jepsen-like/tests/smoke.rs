@@ -31,6 +31,13 @@ fn run(folder: &Path, arguments: &[&str]) -> Output {
     command.output().expect("the harness starts")
 }
 
+/// Runs `failover` with a slow writer. At the default rate, a debug build needs most of two cores. With less, the unanswered
+/// writes pile up until their node responds to nobody in time.
+fn kill_leader(folder: &Path, arguments: &[&str]) -> Output {
+    let common = ["failover", "--fault", "kill", "--gap-goal", "none", "--write-every", "100"];
+    run(folder, &[&common, arguments].concat())
+}
+
 fn report(output: &Output) -> Value {
     serde_json::from_slice(&output.stdout)
         .unwrap_or_else(|error| panic!("{error}: {}", String::from_utf8_lossy(&output.stderr)))
@@ -55,8 +62,7 @@ fn verdict<'a>(report: &'a Value, what: &str) -> &'a str {
 #[ignore = "slow"]
 fn a_leader_is_killed_twice_and_both_times_there_is_another() {
     let folder = tempfile::tempdir().unwrap();
-    let arguments = ["failover", "--fault", "kill", "--trials", "2", "--gap-goal", "none"];
-    let output = run(folder.path(), &arguments);
+    let output = kill_leader(folder.path(), &["--trials", "2"]);
     let report = report(&output);
     let trials = report["rows"][0]["trials"].as_array().expect("a row has trials");
     assert_eq!(trials.len(), 2, "{report:#}");
@@ -75,8 +81,7 @@ fn a_leader_is_killed_twice_and_both_times_there_is_another() {
 #[ignore = "slow"]
 fn a_killed_leader_is_replaced_while_dns_is_slow_or_down() {
     let folder = tempfile::tempdir().unwrap();
-    let arguments = "failover --fault kill --dns slow,down --trials 1 --gap-goal none";
-    let output = run(folder.path(), &arguments.split(' ').collect::<Vec<_>>());
+    let output = kill_leader(folder.path(), &["--dns", "slow,down", "--trials", "1"]);
     if output.status.code() == Some(254) {
         let complaint = String::from_utf8_lossy(&output.stderr);
         assert!(complaint.contains("a network for each node needs"), "{complaint}");

@@ -27,7 +27,9 @@ mod stressors;
 mod upgrade;
 
 pub(crate) use arguments::RunArgs;
-pub(crate) use failover::{TrialSeries, VictimRole, WriteGapGoal, failover, matrix, notes, tables};
+pub(crate) use failover::{
+    TrialSeries, VictimRole, WRITE_EVERY_MS, WriteGapGoal, failover, matrix, notes, tables,
+};
 pub(crate) use keys_and_shares::{KeysAndSharesArgs, keys_and_shares};
 pub(crate) use run::run;
 pub(crate) use steady::{

@@ -20,4 +20,4 @@ pub(crate) use goal::WriteGapGoal;
 pub(crate) use row::{TrialSeries, VictimRole, prove_nothing};
 pub(crate) use run::{failover, matrix};
 pub(crate) use table::{notes, tables};
-pub(crate) use trial::{Outcome, TrialConfig, TrialResult};
+pub(crate) use trial::{Outcome, TrialConfig, TrialResult, WRITE_EVERY_MS};

@@ -1,9 +1,9 @@
 //! Runs the rows of the table, each on a new cluster.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use super::{
-    Outcome, TrialConfig, TrialResult, TrialSeries, VictimRole, handover,
+    Outcome, TrialConfig, TrialResult, TrialSeries, VictimRole, WRITE_EVERY_MS, handover,
     row::{VOID_PERCENT_MAX, voids},
     table::{line, target},
     trial,
@@ -33,11 +33,21 @@ const OF_WORKERS: [NodeOrWorkerFault; 5] = [Kill, Stop, Partition, Restart, Twin
 
 /// `failover`: the exit code.
 pub(crate) fn failover(arguments: &FailoverArgs) -> Result<u8, RunError> {
-    let FailoverArgs { cluster, fault, target, load, round_trip, dns, trials, gap_goal } =
-        arguments;
+    let FailoverArgs {
+        cluster,
+        fault,
+        target,
+        load,
+        round_trip,
+        dns,
+        write_every,
+        trials,
+        gap_goal,
+    } = arguments;
     if !dns.is_empty() && !matches!(fault.faults(), Some((_, false))) {
         return Err(RunError::Unable("--dns needs a --fault of a node, such as kill".to_owned()));
     }
+    let write_every = Duration::from_millis(*write_every);
     let gap_goal = round_trip.map_or(*gap_goal, |distance| gap_goal.at(distance.longest()));
     let Some((faults, is_of_workers)) = fault.faults() else {
         let load = if *load == 0 { 64 } else { *load };
@@ -48,25 +58,26 @@ pub(crate) fn failover(arguments: &FailoverArgs) -> Result<u8, RunError> {
             quick: false,
             gap_goal,
         };
-        return matrix_apart(&all, *round_trip);
+        return matrix_apart(&all, *round_trip, write_every);
     };
     let target = if is_of_workers { VictimRole::Worker } else { *target };
     let row = TrialSeries::new(&faults, target, *load, gap_goal);
     if dns.is_empty() {
-        return run(cluster, *round_trip, vec![row], *trials);
+        return run(cluster, *round_trip, vec![row], *trials, write_every);
     }
     let rows = dns.iter().map(|dns| TrialSeries { dns: *dns, ..row.clone() }).collect();
-    run(&ClusterArgs { netns: true, ..cluster.clone() }, *round_trip, rows, *trials)
+    run(&ClusterArgs { netns: true, ..cluster.clone() }, *round_trip, rows, *trials, write_every)
 }
 
 /// `failover-matrix`: the exit code.
 pub(crate) fn matrix(arguments: &FailoverMatrixArgs) -> Result<u8, RunError> {
-    matrix_apart(arguments, None)
+    matrix_apart(arguments, None, Duration::from_millis(WRITE_EVERY_MS))
 }
 
 fn matrix_apart(
     arguments: &FailoverMatrixArgs,
     distance: Option<InjectedRoundTrips>,
+    write_every: Duration,
 ) -> Result<u8, RunError> {
     let FailoverMatrixArgs { cluster, load, trials, quick, gap_goal } = arguments;
     let row = |faults: &[_], target, load| TrialSeries::new(faults, target, load, *gap_goal);
@@ -80,7 +91,7 @@ fn matrix_apart(
     let rows = of_nodes.chain(of_dns).chain(of_workers).collect();
     // All rows use the same network, so that their measurements are comparable.
     let cluster = ClusterArgs { netns: true, ..cluster.clone() };
-    run(&cluster, distance, rows, if *quick { 3 } else { *trials })
+    run(&cluster, distance, rows, if *quick { 3 } else { *trials }, write_every)
 }
 
 /// Measures each row on a cluster of its own, and reports all rows together.
@@ -89,6 +100,7 @@ fn run(
     distance: Option<InjectedRoundTrips>,
     mut rows: Vec<TrialSeries>,
     trials: u16,
+    write_every: Duration,
 ) -> Result<u8, RunError> {
     let needs_hub = rows.iter().flat_map(|row| &row.faults).any(|f| f.is_of_the_network());
     let network_mode = if needs_hub { NetworkMode::Namespaces } else { NetworkMode::Loopback };
@@ -104,7 +116,7 @@ fn run(
     for row in rows {
         let folder = format!("{}-{}-{}", row.fault_name(), target(row.target), row.load);
         let results = measure(&setup, &setup.folder.join(folder), |cluster, stage| {
-            fill(cluster, stage, row, trials)
+            fill(cluster, stage, row, trials, write_every)
         })?;
         if all.rows.is_empty() {
             all = results;
@@ -124,11 +136,12 @@ fn fill(
     stage: &ScenarioContext,
     mut row: TrialSeries,
     trials: u16,
+    write_every: Duration,
 ) -> Result<Results, RunError> {
     print_progress(&format!("{}, {} clients, {trials} trials", row.name(), row.load));
     let setting =
         TrialConfig { stage, load: row.load, completed: Arc::default(), waits_for_gossip: true };
-    row.trials = run_trials(cluster, &setting, (&row, trials))?;
+    row.trials = run_trials(cluster, &setting, (&row, trials), write_every)?;
     (_, row.load_completed_twice) = setting.completed.counts();
     let seconds = stage.recorder.begun().elapsed().as_secs_f64();
     Ok(Results { name: row.name(), seconds, rows: vec![row], ..Results::default() })
@@ -138,6 +151,7 @@ fn run_trials(
     cluster: &mut Cluster,
     setting: &TrialConfig<'_>,
     (row, asked): (&TrialSeries, u16),
+    write_every: Duration,
 ) -> Result<Vec<TrialResult>, RunError> {
     let mut random = SeededRng::of(setting.stage.seed);
     if row.target == VictimRole::Worker {
@@ -155,7 +169,14 @@ fn run_trials(
         let Some(fault) = next else { break };
         let trial = match row.target {
             VictimRole::Worker => handover::run(cluster, setting, fault, number, &mut random)?,
-            target => trial::run(cluster, setting, (fault, target, row.dns), number, &mut random)?,
+            target => trial::run(
+                cluster,
+                setting,
+                (fault, target, row.dns),
+                write_every,
+                number,
+                &mut random,
+            )?,
         };
         if setting.stage.is_verbose {
             print_progress(&line(&trial, asked));

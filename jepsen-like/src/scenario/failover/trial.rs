@@ -20,8 +20,8 @@ use crate::{
 };
 use jepsen_like::random::SeededRng;
 
-/// The interval of the writer on one network.
-const WRITE_EVERY: Duration = Duration::from_millis(5);
+/// The default interval of the writer on one network.
+pub(crate) const WRITE_EVERY_MS: u64 = 5;
 /// How often it writes in a round trip between far nodes. Each write that waits needs a connection, and the handshakes of
 /// many would load the machine.
 const WRITES_A_ROUND_TRIP: u32 = 8;
@@ -127,6 +127,7 @@ pub(super) fn run(
     cluster: &mut Cluster,
     setting: &TrialConfig<'_>,
     (fault, target, health): (NodeOrWorkerFault, VictimRole, DnsHealth),
+    write_every: Duration,
     number: u16,
     random: &mut SeededRng,
 ) -> Result<TrialResult, RunError> {
@@ -142,7 +143,7 @@ pub(super) fn run(
     let (recorder, prefix) =
         (&setting.stage.recorder, format!("w{}-{number}-", setting.stage.seed));
     let through = cluster.addressed([writer_at]).swap_remove(0);
-    let every = WRITE_EVERY.max(cluster.round_trip / WRITES_A_ROUND_TRIP);
+    let every = write_every.max(cluster.round_trip / WRITES_A_ROUND_TRIP);
     let writer = ProbeWriter::start(recorder, through, every, prefix)?;
     cluster.eventually("writes are acknowledged before the fault", || {
         let is_ok = |write: &&ProbeWrite| write.failure.is_none();
