@@ -152,12 +152,6 @@ impl Handle {
         self.node().lagging.voters()
     }
 
-    /// How many more voters may fail before writes stop, as this node sees it. 0 means that the next failure stops
-    /// them; `None` means that there is no majority now, or that this node isn't in a cluster.
-    pub fn voters_to_spare(&self) -> Option<usize> {
-        self.node().lagging.to_spare()
-    }
-
     /// The version of the log that the cluster follows, and the nodes that a later version waits for.
     pub fn log_version(&self) -> LogUpgradeStatus {
         self.node().upgrade.log_version()
