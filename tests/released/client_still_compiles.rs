@@ -9,6 +9,10 @@ use std::{collections::BTreeMap, time::Duration};
 
 use quorate::wire::*;
 use quorate::{
+    client::{Added, Dialer, HeartbeatStatus, Message, StepError, Task, Tasks, Trust},
+    queue::{OnDuplicate, QueuePattern, Scope, StepName, TokenName, WaitStatus},
+};
+use quorate::{
     client::{
         Answer, Claimed, Client, ClientError, Coalescing, Download, EventsRequest, Failure, Lease,
         Leases, ListRequest, Lost, Options, Told, address, fresh_job_id, fresh_request_id,
@@ -18,10 +22,6 @@ use quorate::{
         AttemptEnd, GroupName, JobId, JobState, OnDependencyFailure, Patch, QueueName, RequestId,
         Rev, ScheduleName, ShareName, Token, WorkType, WorkerId,
     },
-};
-use quorate::{
-    client::{Dialer, HeartbeatStatus, Trust},
-    queue::{OnDuplicate, QueuePattern, Scope, StepName, TokenName, WaitStatus},
 };
 use serde_json::value::RawValue;
 
@@ -850,4 +850,60 @@ async fn a_program_of_0_5_lists_shares_and_uses_the_new_options() {
     let mut backup: Download =
         client.backup_skipping_damaged(Freshness::Linearizable).await.unwrap();
     assert!(!backup.next().await.unwrap().unwrap().is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_program_of_0_6_runs_a_workflow_with_children() {
+    const ORDER: Task<u32, Vec<u32>> = Task::new("order").queue("mail");
+    const DOUBLE: Task<u32, u32> = Task::new("double");
+    async fn order(first: u32, job: Claimed) -> Result<Vec<u32>, Failure> {
+        let refuse = || async { Err::<(), _>(Failure::for_good("no stock")) };
+        let refused = job.step_with_attempts("reserve", 1, refuse).await.unwrap_err();
+        let _: &StepError = refused.step_error().unwrap();
+        let more: Message<u32> = job.receive("more", &["add"], TIMEOUT).await?.unwrap();
+        let first = job.step("first", || async { Ok(first) }).await?;
+        let second = job.call("second", DOUBLE, &more.value).await?;
+        job.gather("all", DOUBLE, &[first, second]).await
+    }
+    let mut user = User::new();
+    let server = data::start(&mut user).unwrap();
+    let client = client(&server);
+    client
+        .add(AddRequest { work_id: Some(job_id("a")), ..ORDER.request(&1).unwrap() })
+        .await
+        .unwrap();
+    let send = SendRequest::parse(br#"{"work_id": "a", "topic": "add", "value": 5}"#).unwrap();
+    read!(send => work_id: JobId, topic: StepName, value: Option<Box<RawValue>>, key: Option<StepName>);
+    read!(client.send(send).await.unwrap().value => work_id: JobId, duplicate: bool, rev: Rev);
+
+    let tasks = Tasks::new().on(ORDER, order).on(DOUBLE, |it, _| async move { Ok(2 * it) });
+    let added: Added<Vec<u32>> = ORDER.added(&client, job_id("a"));
+    let done = async { assert_eq!(added.result(TIMEOUT).await.unwrap(), [2, 20]) };
+    let worker = quorate::client::Worker::new(&client, ClaimRequest::new(worker()));
+    worker.run_tasks_until(tasks, done).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_program_of_0_6_adds_a_batch_and_sets_the_retention() {
+    let mut user = User::new();
+    let server = data::start(&mut user).unwrap();
+    let client = client(&server);
+    let page = br#"{"work_id": "a", "total": 2, "items": [{"payload": 1}]}"#;
+    let page = AddChildrenRequest::parse(page).unwrap();
+    read!(page => work_id: JobId, token: Option<Token>, name: Option<StepName>, total: u32, digest: Option<String>,
+        offset: u32, items: Vec<AddRequest>, queue: Option<QueueName>);
+    read!(client.add_children(&page).await.unwrap().value => name: StepName, total: u32, added: u32, digest: Option<String>);
+    let query = ChildrenQuery::parse(None).unwrap();
+    read!(query => name: Option<StepName>, states: Vec<ChildState>, after: Option<u32>, limit: Option<u32>, token: Option<Token>);
+    let set: ChildrenResponse = client.children(&page.work_id, &query).await.unwrap().value;
+    read!(set.counts => total: u32, added: u32, unfinished: u32, completed: u32, failed: u32, cancelled: u32, expired: u32);
+    read!(set.items[0] => index: u32, work_id: Option<JobId>, result: Box<RawValue>, error: Option<String>, omitted: bool);
+    assert_eq!((set.items[0].state, set.next), (ChildState::Unfinished, None));
+
+    let change = SetRetentionRequest::parse(br#"{"retention_ms": "2h"}"#).unwrap();
+    read!(change => retention_ms: u64, shorten_ids: bool, request_id: Option<RequestId>);
+    read!(client.set_retention(change).await.unwrap().value => id_retention_ms: u64, tombstones: u64, tombstone_bytes: u64);
+    assert_eq!(client.retention().await.unwrap().value.retention_ms, 7_200_000);
+    let announce = AnnounceRequest::parse(br#"{"node_id": "w1"}"#).unwrap();
+    assert_eq!(client.announce(&announce).await.unwrap().value.node_id, worker());
 }

@@ -43,6 +43,7 @@ pub(crate) const BETWEEN_SERVERS: &Varying = &[
     "known",
     "bytes",
     "free_bytes",
+    "tombstone_bytes",
     "secret",
     // For people.
     "detail",
@@ -66,6 +67,7 @@ pub(crate) const AFTER_A_RESTART: &Varying = &[
     "live",
     "until_ms", // Computed at each read. The stored `run_at_ms` is compared.
     "times_ms",
+    "tombstone_bytes",
     "text",
     "version",
 ];

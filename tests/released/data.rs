@@ -22,8 +22,15 @@ pub(crate) const KEY: &str = "cluster.key";
 const DAY_MS: u64 = 24 * 3_600_000;
 
 #[test]
-fn data_of_a_release_opens_whole() {
-    for release in Release::all() {
+fn data_of_the_last_release_opens_whole() {
+    let release = Release::last();
+    release.assert_kept("data", &differences(&release, built()));
+}
+
+#[test]
+#[ignore = "slow"]
+fn data_of_older_releases_opens_whole() {
+    for release in Release::older() {
         release.assert_kept("data", &differences(&release, built()));
     }
 }

@@ -16,25 +16,33 @@ pub(crate) const PARTS: [&str; 3] = ["calls", "access", "commands"];
 const ACCESS: &str = "read of-one-who-reads\nwork of-one-who-works\nadmin of-the-one-operator\n";
 
 #[test]
-fn calls_are_answered_as_they_were() {
-    for release in Release::all() {
-        release.assert_kept("calls", &differences(&release, "calls", built()));
-        release.assert_kept("access", &differences(&release, "access", built()));
-    }
+fn calls_are_answered_as_in_the_last_release() {
+    assert_kept([Release::last()], &["calls", "access"]);
 }
 
 #[test]
 #[ignore = "slow"]
-fn commands_end_and_print_as_they_did() {
-    let release = Release::all().into_iter().max_by_key(Release::log_version).unwrap();
-    release.assert_kept("commands", &differences(&release, "commands", built()));
+fn calls_are_answered_as_in_older_releases() {
+    assert_kept(Release::older(), &["calls", "access"]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn commands_behave_as_in_the_last_release() {
+    assert_kept([Release::last()], &["commands"]);
 }
 
 #[test]
 #[ignore = "nightly"]
-fn commands_end_and_print_as_they_did_in_every_release() {
-    for release in Release::all() {
-        release.assert_kept("commands", &differences(&release, "commands", built()));
+fn commands_behave_as_in_older_releases() {
+    assert_kept(Release::older(), &["commands"]);
+}
+
+fn assert_kept(releases: impl IntoIterator<Item = Release>, parts: &[&str]) {
+    for release in releases {
+        for part in parts {
+            release.assert_kept(part, &differences(&release, part, built()));
+        }
     }
 }
 

@@ -34,7 +34,7 @@ pub(crate) fn of_stdout(command: &str, text: &str) -> Value {
         (Some("completions" | "--version"), ..) => Value::Null,
         (_, Ok(mut values), _) if values.len() == 1 => values.remove(0),
         (_, Ok(values), _) => values.into(),
-        (Some("queues" | "status"), _, Some(pairs)) => {
+        (Some("queues" | "retention" | "status"), _, Some(pairs)) => {
             pairs.iter().map(|(name, value)| ((*name).to_owned(), json!(value))).collect()
         }
         // Behind the code stands a text for people.

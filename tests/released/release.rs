@@ -16,13 +16,25 @@ const CHANGED: &str = "changed.txt";
 pub(crate) struct Release(pub(crate) PathBuf);
 
 impl Release {
+    /// The newest release.
+    pub(crate) fn last() -> Self {
+        Self::all().pop().unwrap()
+    }
+
+    /// The releases before the newest.
+    pub(crate) fn older() -> Vec<Self> {
+        let mut releases = Self::all();
+        releases.pop();
+        releases
+    }
+
     /// Every release, the oldest first.
-    pub(crate) fn all() -> Vec<Self> {
+    fn all() -> Vec<Self> {
         let entries = fs::read_dir(here()).unwrap().map(|entry| entry.unwrap().path());
-        let mut folders: Vec<_> = entries.filter(|path| path.join(CORRECTED).is_file()).collect();
-        folders.sort();
-        assert!(!folders.is_empty(), "no release is recorded");
-        folders.into_iter().map(Self).collect()
+        let folders = entries.filter(|path| path.join(CORRECTED).is_file());
+        let mut releases: Vec<_> = folders.map(Self).collect();
+        releases.sort_by_key(Self::log_version);
+        releases
     }
 
     /// The number in the name of its folder: `log-version-5`.
