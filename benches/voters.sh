@@ -3,9 +3,9 @@
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 queue=${QUEUE:-}
 if [ -z "$queue" ]; then
-  cargo build --release --locked --manifest-path "$root/Cargo.toml" --bin queue
+  cargo build --profile dist --locked --manifest-path "$root/Cargo.toml" -p quorate
   target=$(cargo metadata --format-version 1 --no-deps --manifest-path "$root/Cargo.toml" | sed 's/.*"target_directory":"\([^"]*\)".*/\1/')
-  queue=$target/release/queue
+  queue=$target/dist/queue
 fi
 
 home=$(mktemp -d)

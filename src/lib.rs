@@ -19,3 +19,11 @@ pub mod worker;
 pub use queue;
 pub use quorate_client as client;
 pub use wire;
+
+// Without `-p`, Cargo adds the features of `tests/features`.
+#[cfg(not(any(debug_assertions, fuzzing)))]
+const _: () = assert!(
+    !raft::HAS_FAULTS,
+    "this build would contain test features. Build the server with `cargo build --release -p quorate`. \
+     For optimized tests, set CARGO_PROFILE_RELEASE_DEBUG_ASSERTIONS=true"
+);

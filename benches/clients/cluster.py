@@ -35,10 +35,10 @@ signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
 
 @functools.cache
 def built(*what: str, variable: str) -> str:
-    """Return the program that an environment variable names, or build it: `--bin queue`."""
+    """Return the program that an environment variable names, or build it: `--package quorate`."""
     if given := os.environ.get(variable):
         return given
-    build = ["cargo", "build", "--release", "--locked", "--message-format", "json", *what]
+    build = ["cargo", "build", "--profile", "dist", "--locked", "--message-format", "json", *what]
     told = subprocess.run(build, cwd=ROOT, check=True, stdout=subprocess.PIPE, text=True).stdout
     return str([made for line in told.splitlines() if (made := json.loads(line).get("executable"))][-1])
 
@@ -83,7 +83,7 @@ def command(client: str) -> list[str]:
         return ["node", str(HERE / "worker.mjs"), str(built_typescript(ROOT / "clients" / "typescript"))]
     if client == "go":
         return [built_go()]
-    return [built("--example", "client-worker", variable="RUST_WORKER_BIN")]
+    return [built("--package", "client-worker", variable="RUST_WORKER_BIN")]
 
 
 def happens(condition: Callable[[], Any], seconds: float) -> Any:
@@ -108,7 +108,7 @@ class Cluster:
         """With a `domain`, voter 1 is `n1.DOMAIN`, and a voter with an empty directory joins again by itself."""
         self._hosts = {voter: f"n{voter}.{domain}" if domain else "127.0.0.1" for voter in VOTERS}
         self._numbers = VOTERS[:1] if is_single else VOTERS
-        self._program = built("--bin", "queue", variable="QUEUE_BIN")
+        self._program = built("--package", "quorate", variable="QUEUE_BIN")
         self._home = tempfile.TemporaryDirectory(prefix="queue-bench-")
         self._voters: dict[int, subprocess.Popen[bytes]] = {}
         self.address = ",".join(f"http://{self._hosts[voter]}:{PORT + voter}" for voter in self._numbers)

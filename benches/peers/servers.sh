@@ -11,8 +11,8 @@ cargo build --release --locked
 peers=$(target Cargo.toml)/release/peers
 queue=${QUEUE:-}
 if [ -z "$queue" ]; then
-  cargo build --release --locked --manifest-path ../../Cargo.toml --bin queue
-  queue=$(target ../../Cargo.toml)/release/queue
+  cargo build --profile dist --locked --manifest-path ../../Cargo.toml -p quorate
+  queue=$(target ../../Cargo.toml)/dist/queue
 fi
 
 # The servers' data.

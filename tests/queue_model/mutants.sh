@@ -16,4 +16,5 @@ for file in "$@"; do files+=(--file "src/queue/$file.rs"); done
 cd "$(dirname "$0")/../.."
 export QUORATE_MODEL_SEEDS=${QUORATE_MODEL_SEEDS:-60}
 cargo mutants --package queue --output "$directory" "${files[@]}" "${shard[@]}" --sharding round-robin --no-shuffle \
-    --cap-lints=true --timeout 120 -- --lib --test queue_model
+    --cap-lints=true --timeout 120 --cargo-arg="--config=$PWD/.ci/optimized.toml" \
+    -- --lib --test queue_model -- --include-ignored --skip over_random_commands

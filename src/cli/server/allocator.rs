@@ -2,7 +2,9 @@
 //! but a server with little memory can't afford them: its threads each touch a few huge pages, and Linux then hands out all of their
 //! 2 MiB.
 
-use std::{env, os::unix::process::CommandExt as _, process::Command, sync::Arc, time::Duration};
+use std::{env, sync::Arc, time::Duration};
+
+use mimalloc::sys::mi_option_purge_delay;
 
 use super::SystemInterfaces;
 use crate::node::MemoryMeter;
@@ -15,21 +17,14 @@ const PURGE_DELAY: &str = "MIMALLOC_PURGE_DELAY";
 const FROM_BYTES: u64 = 64 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Fits the allocator to the memory. Call it before anything is read or opened, because it may start the program again in this
-/// process: mimalloc has no safe call for its settings, and reads them only at its start.
+/// Fits the allocator to the memory. Call it before the server has other threads.
 ///
 /// Turns huge pages off at once. The future turns them on when the process has grown, unless they were off before. Child
 /// processes inherit the setting, so this is not for a process that runs commands.
 pub(crate) fn fit(platform: &SystemInterfaces) -> impl Future<Output = ()> + use<> {
     let is_roomy = platform.memory_bytes() >= LARGE_MEMORY_BYTES;
-    if !is_roomy
-        && env::var_os(PURGE_DELAY).is_none()
-        && let Ok(program) = env::current_exe()
-    {
-        let mut arguments = env::args_os();
-        let name = arguments.next().unwrap_or_default();
-        // If this fails, the server goes on as it is.
-        drop(Command::new(program).arg0(name).args(arguments).env(PURGE_DELAY, "0").exec());
+    if !is_roomy && env::var_os(PURGE_DELAY).is_none() {
+        mimalloc::option_set(mi_option_purge_delay, 0);
     }
     let (were_on, memory): (_, Arc<dyn MemoryMeter>) =
         (switch(false), Arc::clone(&platform.memory));
