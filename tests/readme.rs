@@ -7,8 +7,8 @@ use std::{fs, path::Path, process::Command};
 
 use test_support::lock_default_ports;
 
-/// What the first command begins with. The tests put the binary that they were built with in its place, for cargo would
-/// build everything once more, with the features that only tests want left out.
+/// What the first command begins with. The tests put the binary that they were built with in its place, because Cargo
+/// might replace that binary while other tests use it.
 const CARGO_RUN: &str = "cargo run -- ";
 const WALK_THROUGH: &str = "docs/failover.md";
 

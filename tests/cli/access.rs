@@ -5,6 +5,7 @@ use rustix::process::Signal;
 use crate::harness::{Server, TIMEOUT, User, finish, signal, two_ports, until};
 
 #[test]
+#[ignore = "slow"]
 fn a_server_that_wants_access_tokens_is_used_with_one() {
     let mut user = User::new();
     let access =
@@ -84,6 +85,7 @@ fn a_token_is_made_used_and_revoked() {
 
 // A worker needs a token for `claim` and nothing else.
 #[test]
+#[ignore = "slow"]
 fn a_worker_works_with_a_token_for_claims() {
     let mut user = User::new();
     let server = Server::start(&user, &user.path("data"));

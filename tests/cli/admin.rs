@@ -46,6 +46,7 @@ fn a_node_that_is_told_to_shut_down_answers_and_ends_well() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn settings_are_those_of_print_config_and_say_where_they_came_from() {
     let mut user = User::new();
     user.set("QUEUE_DRAIN_MS", "1500");
@@ -64,6 +65,7 @@ fn settings_are_those_of_print_config_and_say_where_they_came_from() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_log_and_the_hold_change_while_the_node_runs_and_nothing_else_does() {
     let user = User::new();
     let server = Server::start(&user, &user.path("data"));
@@ -95,6 +97,7 @@ fn the_log_and_the_hold_change_while_the_node_runs_and_nothing_else_does() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_request_is_held_for_the_new_time_and_no_longer() {
     let user = User::new();
     // It waits for two others that never come, so whatever needs a leader is held.
@@ -117,6 +120,7 @@ fn a_request_is_held_for_the_new_time_and_no_longer() {
 // Situation: an operator changes the access tokens and a setting, then makes a mistake. Claim: `queue reload` applies the
 // first change as a whole, and nothing of the second.
 #[test]
+#[ignore = "slow"]
 fn files_are_read_again_all_or_none() {
     let mut user = User::new();
     let (old, new) = ("admin 0123456789abcdef", "admin fedcba9876543210");

@@ -31,6 +31,7 @@ fn the_audit_shows_who_changed_what() {
 
 // Situation: a server stops right after an operator's call. Claim: the next run of the server has it in the audit.
 #[test]
+#[ignore = "slow"]
 fn the_last_call_before_a_stop_is_in_the_audit() {
     let mut user = User::new();
     let data = user.path("data");

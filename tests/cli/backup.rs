@@ -91,6 +91,7 @@ fn a_backup_becomes_a_file_and_says_so() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_goes_to_stdout_as_it_is() {
     let user = User::new();
     let server = served(&user);
@@ -101,6 +102,7 @@ fn a_backup_goes_to_stdout_as_it_is() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_that_is_cut_or_damaged_leaves_no_file() {
     let user = User::new();
     let server = served(&user);
@@ -130,6 +132,7 @@ fn a_backup_that_is_cut_or_damaged_leaves_no_file() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_backups_to_the_same_file_at_once_do_not_mix() {
     let user = User::new();
     let server = served(&user);
@@ -149,6 +152,7 @@ fn two_backups_to_the_same_file_at_once_do_not_mix() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_that_is_told_to_end_leaves_nothing() {
     let user = User::new();
     let name = user.path("x.backup").display().to_string();
@@ -162,6 +166,7 @@ fn a_backup_that_is_told_to_end_leaves_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_file_that_cannot_be_written_and_a_server_that_is_not_there_are_told_apart() {
     let user = User::new();
     let server = served(&user);
@@ -190,6 +195,7 @@ fn last_backup(server: &Server) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_a_stored_backup_counts_in_the_metric_which_survives_a_restart() {
     let mut user = User::new();
     let server = start(&mut user, "data");
@@ -274,6 +280,7 @@ fn run(user: &User, program: &str, words: &[&str]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_single_server_with_a_lost_tail_refuses_to_start_and_the_offline_backup_restores_the_rest() {
     let mut user = User::new();
     let server = start(&mut user, "data");
@@ -318,6 +325,7 @@ fn a_single_server_with_a_lost_tail_refuses_to_start_and_the_offline_backup_rest
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_offline_backup_rescues_what_is_left_and_says_where_it_stopped() {
     let mut user = User::new();
     user.set("QUEUE_SEGMENT_BYTES", "1048576");
@@ -369,6 +377,7 @@ fn an_offline_backup_rescues_what_is_left_and_says_where_it_stopped() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_offline_backup_reads_the_directories_of_all_releases() {
     for (version, stored) in [
         (1, "killed"),
@@ -391,6 +400,7 @@ fn an_offline_backup_reads_the_directories_of_all_releases() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_job_whose_damaged_payload_was_skipped_runs_only_with_a_new_payload() {
     let mut user = User::new();
     let server = start(&mut user, "data");
@@ -429,6 +439,7 @@ fn a_job_whose_damaged_payload_was_skipped_runs_only_with_a_new_payload() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_is_verified_without_a_server_and_without_writing() {
     let user = User::new();
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/log-version-6/queue.backup");

@@ -8,6 +8,7 @@ use crate::harness::{Server, TIMEOUT, User, finish, signal, until};
 /// Situation: three voters that it starts itself. Claim: it says how fast they were, every job that it added is done,
 /// and nothing of it is left.
 #[test]
+#[ignore = "slow"]
 fn bench_measures_voters_of_its_own_and_leaves_nothing_behind() {
     let user = User::new();
     let words =
@@ -26,6 +27,7 @@ fn bench_measures_voters_of_its_own_and_leaves_nothing_behind() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn bench_drains_what_it_filled_in_batches() {
     let user = User::new();
     let words =

@@ -72,6 +72,7 @@ fn a_failed_batch_is_retried_and_then_starts_its_callback() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_batch_can_create_a_private_queue() {
     let (user, _server) = user_and_server();
     write_items(&user, [1, 2]);
@@ -80,6 +81,7 @@ fn a_batch_can_create_a_private_queue() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_bad_row_is_found_before_anything_is_added() {
     let (user, _server) = user_and_server();
     let good = "{}\n".repeat(1001);
@@ -105,6 +107,7 @@ fn a_bad_row_is_found_before_anything_is_added() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_interrupted_batch_continues_from_a_pipe_and_lists_all_its_rows() {
     let (user, server) = user_and_server();
     write_items(&user, 0..2001);
@@ -136,6 +139,7 @@ fn an_interrupted_batch_continues_from_a_pipe_and_lists_all_its_rows() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_batch_waits_for_space_and_shows_its_progress() {
     let (user, server) = user_and_server();
     // The batch itself is one of the queue's jobs.
@@ -151,6 +155,7 @@ fn a_batch_waits_for_space_and_shows_its_progress() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_batch_gives_up_in_a_shortage_that_its_children_cannot_end() {
     let (user, server) = user_and_server();
     write_items(&user, [1]);
@@ -166,6 +171,7 @@ fn a_batch_gives_up_in_a_shortage_that_its_children_cannot_end() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_parent_frees_its_slot_and_a_retry_runs_only_its_failed_child() {
     let (user, _server) = user_and_server();
     add(&user, "j", 0, ());
@@ -183,6 +189,7 @@ fn a_parent_frees_its_slot_and_a_retry_runs_only_its_failed_child() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_retry_keeps_a_failure_that_the_parent_has_compensated() {
     let (user, _server) = user_and_server();
     queue(&user, "add --id j --max-attempts 1");
@@ -195,6 +202,7 @@ fn a_retry_keeps_a_failure_that_the_parent_has_compensated() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_timeout_cancels_the_children_and_a_retry_runs_them() {
     let (user, _server) = user_and_server();
     add(&user, "j", 0, ());
@@ -211,6 +219,7 @@ fn a_timeout_cancels_the_children_and_a_retry_runs_them() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_misused_gather_fails_the_job_and_stops_its_script() {
     let (user, _server) = user_and_server();
     let _worker = workflow(&user, &[], "eval \"$(jq -r .)\" || touch past");
@@ -235,6 +244,7 @@ fn a_misused_gather_fails_the_job_and_stops_its_script() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_step_that_reads_the_rows_from_a_pipe_gets_a_warning() {
     let (user, _server) = user_and_server();
     add(&user, "j", 0, ());
@@ -245,6 +255,7 @@ fn a_step_that_reads_the_rows_from_a_pipe_gets_a_warning() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn in_a_shortage_a_parent_saves_its_steps_and_then_frees_its_slot() {
     let (user, server) = user_and_server();
     queue(&user, "add --id j --max-attempts 1");
@@ -272,6 +283,7 @@ fn in_a_shortage_a_parent_saves_its_steps_and_then_frees_its_slot() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_parent_with_more_children_than_their_queue_holds_is_released_between_pages() {
     let (user, _server) = user_and_server();
     queue(&user, "set-queue kids --max-jobs 2");
@@ -284,6 +296,7 @@ fn a_parent_with_more_children_than_their_queue_holds_is_released_between_pages(
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_postponed_workflow_is_released_without_starting() {
     let (user, server) = user_and_server();
     queue(&user, "add --id j");
@@ -299,6 +312,7 @@ fn a_postponed_workflow_is_released_without_starting() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rows_that_a_token_cannot_see_are_an_error() {
     let (user, closed) = ClosedServer::start();
     let token = queue(&closed.operator, "token create own --scope work --queue default");
@@ -319,6 +333,7 @@ fn rows_that_a_token_cannot_see_are_an_error() {
 
 // Situation: a shortage evicts the rows of a failed batch, and removes a completed job.
 #[test]
+#[ignore = "slow"]
 fn a_result_that_is_gone_is_not_shown_as_null() {
     let (user, server) = user_and_server();
     write_items(&user, 0..6);

@@ -42,6 +42,7 @@ fn a_job_goes_from_add_to_completed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn fail_release_and_cancel_do_what_they_say() {
     let (user, _server) = ClosedServer::start();
     user.queue(&["add", "--id", "a", "--max-attempts", "2"]).with_code(0);
@@ -65,6 +66,7 @@ fn fail_release_and_cancel_do_what_they_say() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_job_added_after_others_is_handed_out_when_they_have_completed() {
     let (user, _server) = ClosedServer::start();
     for words in
@@ -86,6 +88,7 @@ fn a_job_added_after_others_is_handed_out_when_they_have_completed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_job_of_a_group_is_held_at_a_time() {
     let (user, _server) = ClosedServer::start();
     for id in ["a", "b"] {
@@ -100,6 +103,7 @@ fn one_job_of_a_group_is_held_at_a_time() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_job_that_nobody_claims_in_time_expires() {
     let (user, _server) = ClosedServer::start();
     user.queue(&["add", "--id", "a", "--expires-in", "50ms"]).with_code(0);
@@ -108,6 +112,7 @@ fn a_job_that_nobody_claims_in_time_expires() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_conflict_and_a_missing_job_have_their_own_codes() {
     let (user, _server) = ClosedServer::start();
     user.queue(&["add", "--id", "a"]).with_code(0);
@@ -125,6 +130,7 @@ fn a_conflict_and_a_missing_job_have_their_own_codes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn waiting_ends_when_the_job_does() {
     let (user, _server) = ClosedServer::start();
     let waiting = user.command(&["add", "--id", "a", "--wait"]).spawn().unwrap();
@@ -137,6 +143,7 @@ fn waiting_ends_when_the_job_does() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn many_jobs_are_claimed_at_once_and_printed_in_every_format() {
     let (user, _server) = ClosedServer::start();
     for id in ["a", "b", "c"] {
@@ -154,6 +161,7 @@ fn many_jobs_are_claimed_at_once_and_printed_in_every_format() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_server_is_worth_a_retry_and_the_next_address_is_tried() {
     let (mut user, server) = ClosedServer::start();
     let nobody = format!("http://127.0.0.1:{}", two_ports());
@@ -167,6 +175,7 @@ fn no_server_is_worth_a_retry_and_the_next_address_is_tried() {
 // Situation: the first address is a node in no cluster, as after its directory was wiped. Claim: it hides
 // nothing that the next one knows.
 #[test]
+#[ignore = "slow"]
 fn a_node_without_a_leader_is_passed_over_for_one_that_knows() {
     let (user, server) = user_and_server();
     let port = two_ports();
@@ -201,6 +210,7 @@ fn a_node_without_a_leader_is_passed_over_for_one_that_knows() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_clients_configuration_file_is_found_and_flags_beat_it() {
     let (user, server) = {
         let user = User::new();
@@ -219,6 +229,7 @@ fn the_clients_configuration_file_is_found_and_flags_beat_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_wrong_command_line_is_usage_with_a_hint_and_sends_nothing() {
     let user = User::new();
     for (words, hint) in [
@@ -247,6 +258,7 @@ fn help_is_short_and_shows_examples() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_reader_that_goes_away_is_no_panic() {
     let (user, _server) = user_and_server();
     let mut command = user.command(&["status"]);

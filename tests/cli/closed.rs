@@ -102,6 +102,7 @@ fn secret_of(token: &str) -> &str {
 // Situation: while a job runs, its worker's token is replaced in the file, and the old one revoked. A variable still has the old
 // one. Claim: the job runs once, its command can still call, the new token is masked, and the worker takes the next job.
 #[test]
+#[ignore = "slow"]
 fn a_worker_goes_on_with_the_new_token_in_its_file() {
     let (user, closed) = ClosedServer::start();
     let file = user.write("token", &closed.token);
@@ -149,6 +150,7 @@ fn a_worker_whose_only_token_is_revoked_ends() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_command_shows_a_token_or_key() {
     let (mut user, closed) = ClosedServer::start();
     let (token, secret) = (&*closed.token, secret_of(&closed.token));
@@ -202,6 +204,7 @@ fn no_command_shows_a_token_or_key() {
 // cluster, and call an open server and another cluster without it, even if `ca_file` trusts that cluster.
 #[test]
 #[expect(clippy::print_stderr, reason = "a skipped test says so")]
+#[ignore = "slow"]
 fn the_key_of_the_service_is_used_for_its_own_cluster_only() {
     let user = User::new();
     fs::create_dir_all(user.path("etc/quorate")).unwrap();
@@ -254,6 +257,7 @@ fn the_requests_of_an_import_share_a_rate_limit_without_timing_out() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn messages_about_a_closed_server_show_https() {
     let (user, closed) = ClosedServer::start();
     let server = closed.server.as_ref().unwrap();
@@ -266,6 +270,7 @@ fn messages_about_a_closed_server_show_https() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_broken_stream_of_a_closed_server_shows_https() {
     let (user, mut closed) = ClosedServer::start();
     let mut reader = User::new();

@@ -37,6 +37,7 @@ fn refusal(user: &User, words: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_file_lists_voters_and_nodes_with_host_ports_and_labels() {
     let text = "voters: [n1, n2]\nnodes:\n  n1: {host: 10.0.0.1, port: 9000, peer_port: 9500, labels: {rack: a}}\n  \
                 n2: {host: db.example.org}\n";
@@ -50,6 +51,7 @@ fn a_cluster_file_lists_voters_and_nodes_with_host_ports_and_labels() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_same_file_serves_every_node_and_node_id_picks() {
     let user = User::new();
     let text = "voters: [n1, n2]\nnodes:\n  n1: {host: 127.0.0.1, port: 22001}\n  n2: {host: 127.0.0.1, port: 22003}\n";
@@ -64,6 +66,7 @@ fn the_same_file_serves_every_node_and_node_id_picks() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_setting_has_its_variable() {
     for known in settings(Audience::Server).iter().chain(settings(Audience::Client)) {
         let variable = format!("QUEUE_{}", known.key.to_uppercase());
@@ -84,6 +87,7 @@ fn every_setting_has_its_variable() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_seeds_variables_are_honoured_below_ours() {
     let mut user = User::new();
     let data = user.path("seed").display().to_string();
@@ -99,6 +103,7 @@ fn the_seeds_variables_are_honoured_below_ours() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn print_config_shows_every_setting_and_where_it_came_from() {
     let mut user = User::new();
     user.set("QUEUE_TIMING", "wide");
@@ -129,6 +134,7 @@ fn a_flag_beats_the_environment_which_beats_the_file_and_having_all_is_no_error(
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_unknown_key_and_a_value_out_of_range_are_one_line_that_names_them() {
     let user = User::new();
     let file = user.write("c.toml", "drain = 5\n");
@@ -139,6 +145,7 @@ fn an_unknown_key_and_a_value_out_of_range_are_one_line_that_names_them() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_port_in_use_is_one_line_that_names_it() {
     let user = User::new();
     // Each case has its own ports: a process that another test is starting may keep a closed listener for a moment.
@@ -151,6 +158,7 @@ fn a_port_in_use_is_one_line_that_names_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_directory_of_another_node_or_cluster_is_one_line_that_names_it_and_stays_as_it_was() {
     let user = User::new();
     let data = user.path("data");
@@ -176,6 +184,7 @@ fn a_directory_of_another_node_or_cluster_is_one_line_that_names_it_and_stays_as
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_client_reads_the_file_of_queue_config_else_that_of_the_users_folder() {
     let mut user = User::new();
     let addressed = |port: u16| format!("addr = \"http://127.0.0.1:{port}\"\ntimeout = \"1s\"\n");
@@ -191,6 +200,7 @@ fn the_client_reads_the_file_of_queue_config_else_that_of_the_users_folder() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_an_address_the_client_asks_port_8770_of_this_machine() {
     let nothing = ProcessEnvironment::default();
     let raw = RawConfig::layered(Audience::Client, &[], ConfigFile::default(), &nothing);

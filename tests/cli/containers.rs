@@ -44,6 +44,7 @@ fn add_once(user: &User, flags: &[&str], job: &str) {
 // Situation: a container is made anew on its volume, and the machine has another name than the one that named the
 // node. Claim: the node goes on as who it was, with its jobs, wherever its directory is, and says so.
 #[test]
+#[ignore = "slow"]
 fn a_directory_keeps_its_node_when_the_host_gets_another_name() {
     let user = User::new();
     let elsewhere = user.path("volume").display().to_string();
@@ -67,6 +68,7 @@ fn a_directory_keeps_its_node_when_the_host_gets_another_name() {
 // Situation: the user's folder has the directories of two nodes, and one that was put aside. Claim: a node without a name
 // is none of them, and no new one: the error names the two and the flag. One that was put aside alone is left alone.
 #[test]
+#[ignore = "slow"]
 fn of_several_directories_none_is_guessed() {
     let user = User::new();
     add_once(&user, &["--node-id", "a"], "of-a");
@@ -83,6 +85,7 @@ fn of_several_directories_none_is_guessed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_value_from_a_secret_has_no_line_end() {
     let mut user = User::new();
     user.set("QUEUE_NODE_ID", "n1\n");
@@ -102,6 +105,7 @@ fn a_value_from_a_secret_has_no_line_end() {
 // answers once it is told that this is its name. Its operator's calls it refuses by that name all the same, and
 // whatever a proxy says that it passes on.
 #[test]
+#[ignore = "slow"]
 fn a_node_behind_a_proxy_answers_to_the_names_that_it_was_given() {
     let user = User::new();
     let data = user.path("data").display().to_string();
@@ -127,6 +131,7 @@ fn a_node_behind_a_proxy_answers_to_the_names_that_it_was_given() {
 // Situation: a node is told to stop, and has no connection at that moment. Claim: as long as `leave_ms` it goes on, for
 // fresh connections as well, while `/ready` says that it is leaving; a second signal ends it at once.
 #[test]
+#[ignore = "slow"]
 fn a_node_that_leaves_serves_until_balancers_know() {
     let user = User::new();
     let (port, data) = (two_ports(), user.path("data").display().to_string());

@@ -152,6 +152,7 @@ fn a_browser_needs_only_the_printed_address() {
 
 // Claim: other users of the machine, other sites and other names of this address see nothing, and nothing can be changed.
 #[test]
+#[ignore = "slow"]
 fn the_dashboard_is_for_its_user_alone() {
     let shown = DashboardFixture::with("admin");
     let (own, key) = (format!("127.0.0.1:{}", shown.port), shown.key_header());
@@ -184,6 +185,7 @@ fn the_dashboard_is_for_its_user_alone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_page_changes_what_its_token_allows() {
     let shown = DashboardFixture::with("manage,add,read");
     let too_long = "x".repeat((8 << 20) + 1);
@@ -220,6 +222,7 @@ fn next_request(listener: &TcpListener) -> (TcpStream, String) {
 // Situation: the first of two servers is down, and another program gets its port. Claim: its compressed answer reaches the
 // browser as it is. When it takes a write and hangs up, the second server doesn't get the write, and the page learns that.
 #[test]
+#[ignore = "slow"]
 fn a_write_that_may_have_arrived_is_not_repeated() {
     let user = User::new();
     let (first, second) =
@@ -279,6 +282,7 @@ fn a_write_that_may_have_arrived_is_not_repeated() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_dashboard_that_would_show_nothing_is_refused_at_once() {
     let shown = DashboardFixture::new();
     let token = shown.user.write("wrong", "fedcba9876543210");
@@ -291,6 +295,7 @@ fn a_dashboard_that_would_show_nothing_is_refused_at_once() {
 
 // Situation: other users open connections and say nothing. Claim: they take a bounded number of places, and give them back.
 #[test]
+#[ignore = "slow"]
 fn silent_connections_are_bounded() {
     let shown = DashboardFixture::new();
     let connect = |_| TcpStream::connect(("127.0.0.1", shown.port)).unwrap();

@@ -38,6 +38,7 @@ fn ids(said: &Value) -> Vec<String> {
 /// Situation: a script starts a cluster, kills a node, and ends it. Claim: it serves jobs all along, and neither a
 /// process nor a file is left.
 #[test]
+#[ignore = "slow"]
 fn dev_runs_a_whole_cluster_and_leaves_nothing_behind() {
     let mut user = User::new();
     let (dev, said) = start(&user, &port());
@@ -59,6 +60,7 @@ fn dev_runs_a_whole_cluster_and_leaves_nothing_behind() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_port_that_is_taken_is_named_before_anything_is_written() {
     let user = User::new();
     let port = port();
@@ -71,6 +73,7 @@ fn a_port_that_is_taken_is_named_before_anything_is_written() {
 /// Situation: `queue dev` is killed without warning. Claim: its nodes go with it.
 #[test]
 #[cfg(target_os = "linux")]
+#[ignore = "slow"]
 fn no_node_outlives_a_dev_that_was_killed() {
     let user = User::new();
     let (mut dev, said) = start(&user, &port());

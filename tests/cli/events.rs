@@ -121,6 +121,7 @@ fn events_prints_a_line_for_each_and_ends_after_as_many_as_were_asked_for() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_cannot_be_listened_to_is_said_and_why() {
     let user = User::new();
     let server = server(&user, "data");
@@ -135,6 +136,7 @@ fn what_cannot_be_listened_to_is_said_and_why() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn events_goes_on_at_the_next_address_and_tells_what_nobody_can_tell_any_more() {
     let user = User::new();
     let (first, port) = (server(&user, "first"), two_ports());

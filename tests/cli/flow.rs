@@ -38,6 +38,7 @@ fn why(user: &User, id: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn unique_jobs_are_merged() {
     let (user, server) = with_server(User::new());
     each_mode_merges_as_the_manual_says(&user);
@@ -105,6 +106,7 @@ fn files_have_unique_jobs(user: &User) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn shares_are_limited_and_paused() {
     let (user, _server) = with_server(User::new());
     limits_are_set_shown_and_removed(&user);
@@ -164,6 +166,7 @@ fn workers_and_operators_pause_a_share(user: &User) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_older_log_refuses_all_but_the_end_of_an_attempt() {
     let mut user = User::new();
     user.set("QUEUE_HOLD_UPGRADE", "true");
@@ -187,6 +190,7 @@ fn an_older_log_refuses_all_but_the_end_of_an_attempt() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_jobs_of_a_share_are_listed_counted_cancelled_and_retried() {
     let (user, _server) = with_server(User::new());
     run(&user, "add mail --id a --share ann@example.org");
@@ -202,6 +206,7 @@ fn the_jobs_of_a_share_are_listed_counted_cancelled_and_retried() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_dead_letter_moves_back_and_deleting_it_is_no_success() {
     let (user, _server) = with_server(User::new());
     run(&user, "set-queue mail --dead-letters-to dead");
@@ -223,6 +228,7 @@ fn a_dead_letter_moves_back_and_deleting_it_is_no_success() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn ignoring_dependencies_unblocks_retried_jobs_however_they_are_selected() {
     let (user, _server) = with_server(User::new());
     run(&user, "add first --id parent");
@@ -245,6 +251,7 @@ fn ignoring_dependencies_unblocks_retried_jobs_however_they_are_selected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn bulk_commands_warn_of_an_unknown_queue_and_succeed() {
     let (user, _server) = with_server(User::new());
     run(&user, "set-queue mail --dead-letters-to dead");

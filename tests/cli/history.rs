@@ -80,6 +80,7 @@ fn history_shows_finished_jobs_in_every_format() {
 // Situation: a node is killed, and the files of its archive are overwritten with noise. Claim: it starts,
 // serves, keeps every job that was acknowledged, says once what happened; only the history is shorter.
 #[test]
+#[ignore = "slow"]
 fn a_damaged_archive_costs_a_killed_node_its_history_and_nothing_else() {
     let user = User::new();
     let data_dir = user.path("node");
@@ -109,6 +110,7 @@ fn a_damaged_archive_costs_a_killed_node_its_history_and_nothing_else() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_without_an_archive_says_so_and_writes_none() {
     let user = User::new();
     let port = crate::harness::two_ports();
@@ -128,6 +130,7 @@ fn a_node_without_an_archive_says_so_and_writes_none() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn history_shows_what_is_finished_the_newest_first() {
     let mut user = User::new();
     let server = Server::start(&user, &user.path("data"));

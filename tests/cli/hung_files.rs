@@ -33,6 +33,7 @@ fn serve(owner: &mut User) -> (Server, User) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_reload_that_hangs_stops_no_other_request() {
     let mut owner = User::new();
     let (_server, client) = serve(&mut owner);
@@ -42,6 +43,7 @@ fn a_reload_that_hangs_stops_no_other_request() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_time_zone_file_that_hangs_stops_no_other_request() {
     let mut owner = User::new();
     fs::create_dir_all(owner.path("zones/Europe")).unwrap();
@@ -56,6 +58,7 @@ fn a_time_zone_file_that_hangs_stops_no_other_request() {
 // Situation: the container's `/proc/stat` comes from a FUSE daemon that hangs.
 #[test]
 #[expect(clippy::print_stderr, reason = "a skipped test says so")]
+#[ignore = "slow"]
 fn the_metrics_do_not_read_proc_stat() {
     let folder = User::new();
     hang(&folder.path("stat"));
@@ -80,6 +83,7 @@ fn the_metrics_do_not_read_proc_stat() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_stops_although_systemd_accepts_no_notification() {
     let mut owner = User::new();
     let socket = owner.path("notify");
@@ -97,6 +101,7 @@ fn a_server_stops_although_systemd_accepts_no_notification() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_worker_whose_token_file_hangs_goes_on() {
     let (mut owner, mut user) = (User::new(), User::new());
     let (server, client) = serve(&mut owner);

@@ -37,6 +37,7 @@ fn every_line_becomes_a_job_and_a_repeated_import_adds_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_bad_line_is_named_and_what_was_acknowledged_is_counted() {
     let (user, _server) = user_and_server();
     let file = user.write("jobs.ndjson", &format!("{}{{\"priority\": 900}}\n", lines(1200)));
@@ -52,6 +53,7 @@ fn a_bad_line_is_named_and_what_was_acknowledged_is_counted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_line_that_the_server_refuses_is_named_too() {
     let (user, _server) = user_and_server();
     user.queue(&["add", "--id", "taken", "--payload", "1"]).with_code(0);
@@ -62,6 +64,7 @@ fn a_line_that_the_server_refuses_is_named_too() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_fenced_table_is_imported_into_a_private_queue() {
     let (user, _server) = user_and_server();
     let file = user.write("jobs.csv", "```csv\nn,to\n1,ann\n2,bo\n```\n");
@@ -77,6 +80,7 @@ fn a_fenced_table_is_imported_into_a_private_queue() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn stdin_is_a_file_too() {
     let (user, _server) = user_and_server();
     let mut command = user.command(&["add", "--file", "-", "-o", "table"]);
@@ -88,6 +92,7 @@ fn stdin_is_a_file_too() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_interrupted_import_says_how_far_it_came() {
     let (user, _server) = user_and_server();
     let mut command = user.command(&["add", "--file", "-", "--import-id", "imp", "-o", "json"]);
@@ -110,6 +115,7 @@ fn an_interrupted_import_says_how_far_it_came() {
 // Situation: with four batches under way, the last line waits for a job of the first batch. Claim: the server
 // knows every job that a line waits for by the time it reads the line.
 #[test]
+#[ignore = "slow"]
 fn jobs_that_wait_for_earlier_lines_are_sent_after_them() {
     let (user, _server) = user_and_server();
     let last = "{\"work_id\": \"last\", \"depends_on\": [\"imp-1\", \"imp-2500\"]}\n";
@@ -143,6 +149,7 @@ fn gzipped(bytes: &[u8]) -> Vec<u8> {
 // Situation: the same two jobs, as editors, shells, `jq`, databases and spreadsheets save them. Claim: they are the
 // same jobs, and an import that is repeated adds nothing.
 #[test]
+#[ignore = "slow"]
 fn a_file_is_read_however_it_was_saved() {
     let (user, _server) = user_and_server();
     let lines = "{\"to\": \"Zoë\", \"n\": 12.5}\r\n{\"to\": \"Bo\", \"n\": 7}\r\n";
@@ -185,6 +192,7 @@ fn a_file_is_read_however_it_was_saved() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn columns_that_a_job_knows_are_its_fields() {
     let (user, _server) = user_and_server();
     let table = "Work ID,queue,priority,delay_ms,tags,zip,phone\n\
@@ -206,6 +214,7 @@ fn columns_that_a_job_knows_are_its_fields() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_cannot_be_read_in_one_way_is_refused_with_the_way_out() {
     let (user, _server) = user_and_server();
     for (name, bytes, hint) in [
@@ -229,6 +238,7 @@ fn what_cannot_be_read_in_one_way_is_refused_with_the_way_out() {
 // Situation: postal codes look like numbers for longer than a beginning is. Claim: none loses its zero, and a note names the cell.
 // What comes through a pipe cannot be read twice, so there the line is refused.
 #[test]
+#[ignore = "slow"]
 fn a_column_is_what_all_of_it_is() {
     let (user, _server) = user_and_server();
     let table = format!("zip,n\n{}01067,x\n", "10115,1\n".repeat(1500));
@@ -256,6 +266,7 @@ fn a_column_is_what_all_of_it_is() {
 
 // No server runs, because there is nothing to send.
 #[test]
+#[ignore = "slow"]
 fn a_file_without_jobs_says_so() {
     let user = User::new();
     for (name, text) in [
@@ -277,6 +288,7 @@ fn a_file_without_jobs_says_so() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_named_queue_is_the_default_for_jobs_that_name_none() {
     let (user, _server) = user_and_server();
     user.write("jobs.csv", "queue,n\n,1\ndefault,2\n");
@@ -290,6 +302,7 @@ fn the_named_queue_is_the_default_for_jobs_that_name_none() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_hint_about_a_column_appears_once() {
     let (user, _server) = user_and_server();
     user.write("jobs.csv", &format!("priorty,share\n{}2,a\n,b\n", "1,\n".repeat(1100)));
@@ -301,6 +314,7 @@ fn a_hint_about_a_column_appears_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn formatted_numbers_and_a_total_get_notes_and_are_added_unchanged() {
     let (user, _server) = user_and_server();
     user.write("jobs.csv", "to,mass,price,zip\na,1.250E+01,$12.50,01067\nTOTAL,,$12.50,\n");

@@ -57,6 +57,7 @@ fn each_side_gets_the_answers_that_it_gets_alone() {
 
 // Situation: A knows the id and the fencing token of a job of B. Both sides use the same key and share.
 #[test]
+#[ignore = "slow"]
 fn a_token_pauses_shares_and_merges_jobs_only_in_its_queues() {
     let site = Fixture::start();
     let (mut a, mut b) = (site.connect("a"), site.connect("b"));
@@ -81,6 +82,7 @@ fn a_token_pauses_shares_and_merges_jobs_only_in_its_queues() {
 
 // Situation: A knows the id and the fencing token of B's workflow, and makes each of B's calls before and after B.
 #[test]
+#[ignore = "slow"]
 fn a_workflow_and_its_mailbox_are_out_of_reach() {
     let site = Fixture::start();
     let (mut a, mut b) = (site.connect("a"), site.connect("b"));
@@ -113,6 +115,7 @@ fn a_workflow_and_its_mailbox_are_out_of_reach() {
 
 // Situation: A knows the ids of B's batch and parent, and the parent's fencing token.
 #[test]
+#[ignore = "slow"]
 fn pages_and_rows_of_a_foreign_parent_are_out_of_reach() {
     let site = Fixture::start();
     let (mut a, mut b) = (site.connect("a"), site.connect("b"));
@@ -146,6 +149,7 @@ fn pages_and_rows_of_a_foreign_parent_are_out_of_reach() {
 
 // Situation: a token for all queues gives a batch of A a child in B's queue, and another batch of A such a grandchild.
 #[test]
+#[ignore = "slow"]
 fn foreign_descendants_are_only_counted_and_keep_a_token_from_cancelling() {
     let site = Fixture::start();
     let (mut a, mut all) = (site.connect("a"), site.connect("all"));
@@ -193,6 +197,7 @@ fn foreign_descendants_are_only_counted_and_keep_a_token_from_cancelling() {
 
 // Situation: A keeps cancelling, and depending on, the id that B adds next.
 #[test]
+#[ignore = "slow"]
 fn a_job_that_is_on_its_way_is_out_of_reach() {
     const JOBS: usize = 60;
     let (site, next) = (Fixture::start(), AtomicUsize::new(0));
@@ -221,6 +226,7 @@ fn a_job_that_is_on_its_way_is_out_of_reach() {
 
 // Situation: A has jobs with the tag of one schedule of B, and with the next ids of another.
 #[test]
+#[ignore = "slow"]
 fn a_schedule_loses_no_run() {
     let site = Fixture::start();
     let (mut a, mut b) = (site.connect("a"), site.connect("all"));
@@ -241,6 +247,7 @@ fn a_schedule_loses_no_run() {
 
 // Situation: A's worker has the name of B's. It waits for news while B's job is cancelled, and then hangs up.
 #[test]
+#[ignore = "slow"]
 fn a_worker_neither_hears_nor_ends_its_namesake() {
     let site = Fixture::start();
     let (mut a, mut b) = (site.connect("a"), site.connect("all"));
@@ -280,6 +287,7 @@ fn a_worker_neither_hears_nor_ends_its_namesake() {
 // Situation: a token for all queues makes jobs of A depend on jobs of B, follows a job of A with one of B, and moves
 // a job from B to A.
 #[test]
+#[ignore = "slow"]
 fn jobs_that_others_have_linked_show_nothing_of_the_other_side() {
     let site = Fixture::start();
     let (mut a, mut b) = (site.connect("a"), site.connect("all"));

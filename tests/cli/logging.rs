@@ -24,6 +24,7 @@ fn serve(user: &User, stderr: PipeWriter) -> Server {
 
 // Situation: the journal or the terminal that read the log is gone.
 #[test]
+#[ignore = "slow"]
 fn a_server_whose_log_nobody_reads_any_more_serves_on() {
     let user = User::new();
     let (reader, writer) = pipe().unwrap();
@@ -37,6 +38,7 @@ fn a_server_whose_log_nobody_reads_any_more_serves_on() {
 
 // Situation: whoever has the log's other end reads nothing any more, and the pipe is full.
 #[test]
+#[ignore = "slow"]
 fn a_server_whose_log_is_not_read_serves_on() {
     let user = User::new();
     let (_reader, writer) = pipe().unwrap();

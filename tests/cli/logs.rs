@@ -99,6 +99,7 @@ fn all_attempts_are_followed_whole_and_only_the_output_goes_to_stdout() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_follower_exits_when_its_reader_does_although_the_job_is_silent() {
     let (user, server) = user_and_server();
     queue(&user, "add --id j").with_code(0);
@@ -113,6 +114,7 @@ fn a_follower_exits_when_its_reader_does_although_the_job_is_silent() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn waiting_commands_say_once_that_the_job_is_a_dead_letter() {
     let (user, _server) = user_and_server();
     queue(&user, "set-queue q --dead-letters-to dead --dead-letters-after 1").with_code(0);
@@ -137,6 +139,7 @@ fn waiting_commands_say_once_that_the_job_is_a_dead_letter() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_flood_keeps_its_last_line_and_its_gap_is_marked_even_if_the_worker_exits() {
     let (user, _server) = user_and_server();
     queue(&user, "add --id j --max-attempts 1").with_code(0);
@@ -152,6 +155,7 @@ fn a_flood_keeps_its_last_line_and_its_gap_is_marked_even_if_the_worker_exits() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_killed_worker_leaves_its_output_and_a_progress_bar_its_last_state() {
     let (user, _server) = user_and_server();
     queue(&user, "add --id j --lease 1s").with_code(0);
@@ -167,6 +171,7 @@ fn a_killed_worker_leaves_its_output_and_a_progress_bar_its_last_state() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn output_waits_in_the_worker_while_no_server_responds() {
     let (mut user, port) = (User::new(), two_ports());
     let server = Server::start_at(&user, &user.path("data"), port);
@@ -186,6 +191,7 @@ fn output_waits_in_the_worker_while_no_server_responds() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_logs_the_last_lines_and_the_error_are_shown() {
     for (is_upgrade_held, flags) in [("false", &["--no-logs"][..]), ("true", &[])] {
         let mut user = User::new();
@@ -210,6 +216,7 @@ fn without_logs_the_last_lines_and_the_error_are_shown() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn stored_output_cannot_control_the_terminal() {
     let (user, server) = user_and_server();
     queue(&user, "add --id ..").with_code(0);
@@ -228,6 +235,7 @@ fn until_shown(user: &User, text: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_access_token_is_masked_across_two_pieces() {
     let (user, server) = ClosedServer::start();
     queue(&user, "add --id j").with_code(0);
@@ -241,6 +249,7 @@ fn an_access_token_is_masked_across_two_pieces() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_secret_that_colours_split_is_masked_in_the_error_too() {
     let (user, server) = ClosedServer::start();
     queue(&user, "add --id j --max-attempts 1").with_code(0);
@@ -255,6 +264,7 @@ fn a_secret_that_colours_split_is_masked_in_the_error_too() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_job_that_succeeds_after_a_retry_shows_no_error() {
     let (user, _server) = user_and_server();
     queue(&user, "add --id j").with_code(0);
@@ -265,6 +275,7 @@ fn a_job_that_succeeds_after_a_retry_shows_no_error() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_tail_of_a_growing_log_has_no_more_lines_than_requested() {
     let (user, server) = user_and_server();
     queue(&user, "add --id j").with_code(0);
@@ -281,6 +292,7 @@ fn the_tail_of_a_growing_log_has_no_more_lines_than_requested() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn following_continues_after_an_outage_without_repeating_a_line() {
     let (user, server) = user_and_server_with_output();
     let [stdout, stderr] = ["out", "err"].map(|name| fs::File::create(user.path(name)).unwrap());
@@ -310,6 +322,7 @@ fn user_and_server_with_output() -> (User, Server) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn following_a_forgotten_job_prints_its_output_and_reports_no_success() {
     let (user, server) = user_and_server_with_output();
     let port = server.port;

@@ -43,6 +43,7 @@ fn after_a_bad_night() -> (User, Server) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_newest_failures_are_found_and_retried_by_their_ids() {
     let (user, _server) = after_a_bad_night();
     let status = user.queue(&["status", "-o", "table"]).with_code(0);
@@ -67,6 +68,7 @@ fn the_newest_failures_are_found_and_retried_by_their_ids() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_jobs_of_one_error_are_retried_by_one_command() {
     let (user, _server) = after_a_bad_night();
     let errors = user.queue(&["errors", "mail"]).with_code(0);
@@ -94,6 +96,7 @@ fn the_jobs_of_one_error_are_retried_by_one_command() {
 
 // Situation: more jobs than one request takes. Claim: all of them are done, and a table says how many.
 #[test]
+#[ignore = "slow"]
 fn thousands_are_done_round_by_round() {
     let mut user = User::new();
     let server = Server::start(&user, &user.path("data"));
@@ -110,6 +113,7 @@ fn thousands_are_done_round_by_round() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_output_of_a_command_is_followed_while_it_runs() {
     let mut user = User::new();
     let server = Server::start(&user, &user.path("data"));

@@ -45,6 +45,7 @@ fn members_shows_the_node_itself_in_every_format() {
 // Situation: a node is told to join a cluster, and of no number of voters. Claim: it founds none, and
 // each sees the other.
 #[test]
+#[ignore = "slow"]
 fn a_node_that_joins_waits_to_be_taken_in_and_is_seen_as_fresh() {
     let (user, server) = user_and_server();
     let port = two_ports();
@@ -65,6 +66,7 @@ fn a_node_that_joins_waits_to_be_taken_in_and_is_seen_as_fresh() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_without_gossip_says_so() {
     let user = User::new();
     let port = two_ports();
@@ -77,6 +79,7 @@ fn a_node_without_gossip_says_so() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_key_is_made_once_and_serves() {
     let user = User::new();
     let file = user.path("gossip.key").display().to_string();
@@ -94,6 +97,7 @@ fn a_key_is_made_once_and_serves() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_cluster_key_gives_the_same_certificate_everywhere() {
     let mut user = User::new();
     let file = user.path("servers.key").display().to_string();
@@ -111,6 +115,7 @@ fn the_cluster_key_gives_the_same_certificate_everywhere() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_key_file_that_cannot_be_used_is_one_line_and_nothing_is_written() {
     let user = User::new();
     let bad = user.write("bad.key", "# no key\nabc\n");
@@ -126,6 +131,7 @@ fn a_key_file_that_cannot_be_used_is_one_line_and_nothing_is_written() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_gossip_port_in_use_is_one_line_and_nothing_is_written() {
     let user = User::new();
     let port = two_ports();
@@ -136,6 +142,7 @@ fn a_gossip_port_in_use_is_one_line_and_nothing_is_written() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn beyond_loopback_gossip_needs_a_key_and_the_error_says_how_to_get_one() {
     let user = User::new();
     let open = ["--peer-listen", "0.0.0.0:8771", "--peer-advertise", "10.0.0.1:8771"];

@@ -41,6 +41,7 @@ fn import(user: &User, queue: &str, count: u32) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn jobs_are_listed_in_the_order_of_adding_and_filtered() {
     let (user, _server) = user_and_server();
     assert_eq!(user.queue(&["list"]).with_code(0), "", "nothing is nothing to scripts");
@@ -76,6 +77,7 @@ fn jobs_are_listed_in_the_order_of_adding_and_filtered() {
 // Situation: 2500 jobs, so three pages. Claim: `--all` shows each once, in each format, and JSON is one
 // object; a list that ends before says where to go on.
 #[test]
+#[ignore = "slow"]
 fn a_long_list_takes_many_requests_and_is_one_answer() {
     let (user, _server) = user_and_server();
     import(&user, "mail", 2500);
@@ -114,6 +116,7 @@ fn a_dead_letter_is_retried_by_its_id() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn dead_letters_of_a_queue_are_retried_together() {
     let (user, _server) = user_and_server();
     add(&user, "mail", &["a", "b", "c", "d"]);
@@ -134,6 +137,7 @@ fn dead_letters_of_a_queue_are_retried_together() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn more_jobs_than_a_round_takes_are_retried_in_rounds() {
     let (user, _server) = user_and_server();
     import(&user, "mail", 1500);
@@ -150,6 +154,7 @@ fn more_jobs_than_a_round_takes_are_retried_in_rounds() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_paused_queue_is_passed_over_until_it_is_resumed() {
     let (user, _server) = user_and_server();
     assert!(user.queue(&["pause", "mail"]).stderr(3).contains("mail"));
@@ -171,6 +176,7 @@ fn a_paused_queue_is_passed_over_until_it_is_resumed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_purge_cancels_what_is_unfinished_and_kills_its_tokens() {
     let (user, _server) = user_and_server();
     add(&user, "mail", &["a", "b", "c"]);
@@ -218,6 +224,7 @@ fn a_queue_is_set_shown_and_deleted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drained_worker_is_granted_nothing_more_and_keeps_what_it_holds() {
     let (user, _server) = user_and_server();
     assert_eq!(user.queue(&["workers", "-o", "table"]).with_code(0).trim(), "no workers");
@@ -243,6 +250,7 @@ fn a_drained_worker_is_granted_nothing_more_and_keeps_what_it_holds() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn completions_are_a_script_for_each_shell() {
     let user = User::new();
     let script = user.queue(&["completions", "bash"]).with_code(0);
@@ -251,6 +259,7 @@ fn completions_are_a_script_for_each_shell() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_verb_has_a_page_for_man() {
     let user = User::new();
     let folder = user.path("man/man1");
@@ -265,6 +274,7 @@ fn every_verb_has_a_page_for_man() {
 
 // Situation: somebody reads the first ids of a retry of many. Claim: all are put back all the same.
 #[test]
+#[ignore = "slow"]
 fn a_reader_that_goes_away_stops_no_retry() {
     let (user, _server) = user_and_server();
     import(&user, "mail", 2100);

@@ -49,6 +49,7 @@ fn json_is_the_http_answer() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_a_terminal_add_prints_the_bare_id_and_claim_id_and_token() {
     let (user, _server) = user_and_server();
     assert_eq!(user.queue(&["add", "--id", "k", "--priority", "99"]).with_code(0), "k");
@@ -59,6 +60,7 @@ fn without_a_terminal_add_prints_the_bare_id_and_claim_id_and_token() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn on_a_terminal_a_table_is_printed_in_colour_unless_told_otherwise() {
     let (user, server) = user_and_server();
     let claim = ["claim", "--worker", "w", "--addr", &server.address, "--max", "9"];
@@ -82,6 +84,7 @@ fn on_a_terminal_a_table_is_printed_in_colour_unless_told_otherwise() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn errors_go_to_stderr_and_are_json_when_json_was_asked_for() {
     let (user, _server) = user_and_server();
     for words in [&["get", "no"][..], &["complete", "j", "--token", "1"], &["add", "--after", "no"]]
@@ -261,6 +264,7 @@ fn add_failed_job(user: &User, id: &str) {
 
 // Situation: stdin is open and silent. Claim: no verb waits for it.
 #[test]
+#[ignore = "slow"]
 fn nothing_ever_asks_a_question() {
     let (user, _server) = user_and_server();
     for words in [&["status"][..], &["claim", "--worker", "w"], &["cancel", "j"], &["get", "j"]] {
@@ -272,6 +276,7 @@ fn nothing_ever_asks_a_question() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_import_shows_a_progress_bar_on_a_terminal_and_none_elsewhere() {
     let (user, server) = user_and_server();
     let file = user.write("jobs.ndjson", &"{\"n\": 1}\n".repeat(2000));

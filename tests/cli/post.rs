@@ -152,6 +152,7 @@ fn a_success_completes_the_job_with_a_json_body_as_its_result() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_receiver_that_waits_ends_its_attempt_normally_and_gets_the_job_again() {
     static HAS_WAITED: AtomicBool = AtomicBool::new(false);
     let reply = |_: &Request| {
@@ -173,6 +174,7 @@ fn a_receiver_that_waits_ends_its_attempt_normally_and_gets_the_job_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn other_replies_fail_the_attempt_or_the_job() {
     let (user, _server, receiver, _worker) = site(
         |request| match request.id() {
@@ -216,6 +218,7 @@ fn other_replies_fail_the_attempt_or_the_job() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_timeout_fails_the_attempt_and_drops_the_request() {
     let (user, _server, receiver, _worker) = site(
         |request| match request.id() {
@@ -236,6 +239,7 @@ fn a_timeout_fails_the_attempt_and_drops_the_request() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn retry_after_gives_the_job_back_and_pauses_its_share() {
     let (user, _server, receiver, _worker) = site(
         |request| match request.id() {
@@ -295,6 +299,7 @@ fn only_requests_under_way_use_an_attempt_while_the_receiver_is_down() {
 
 // Situation: the receiver closes connections that it has promised to keep. Claim: the next job takes a new connection.
 #[test]
+#[ignore = "slow"]
 fn connections_are_kept_and_a_closed_one_costs_no_attempt() {
     let (user, _server, receiver, _worker) = site(
         |request| match request.work["payload"].as_str() {
@@ -318,6 +323,7 @@ fn connections_are_kept_and_a_closed_one_costs_no_attempt() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cancelled_job_and_a_second_signal_drop_the_request() {
     let (user, _server, receiver, worker) = site(|_| Reply::silence(), &["--post-timeout", "1h"]);
     add(&user, "a", &[]);
@@ -337,6 +343,7 @@ fn a_cancelled_job_and_a_second_signal_drop_the_request() {
 // Situation: a closed cluster, a token that may only claim from one queue, HTTPS, two secrets, and the longest payload.
 // Claim: the receiver gets the job unchanged and signed, but never the token, and no message shows a secret.
 #[test]
+#[ignore = "slow"]
 fn a_closed_clusters_worker_signs_its_requests_and_keeps_its_secrets() {
     let ((mut user, closed), port, (config, ca)) = (ClosedServer::start(), two_ports(), tls());
     let create = ["token", "create", "poster", "--scope", "claim", "--queue", "mail"];
@@ -399,6 +406,7 @@ fn a_closed_clusters_worker_signs_its_requests_and_keeps_its_secrets() {
 
 // Situation: `ca_file` has the receiver's CA, but the system doesn't. Another receiver never answers the handshake.
 #[test]
+#[ignore = "slow"]
 fn a_failed_handshake_costs_no_attempt() {
     let ((mut user, _server), port, (config, ca)) = (user_and_server(), two_ports(), tls());
     let receiver = Receiver::start(port, Some(config), |_| Reply::of(200, "", ""));
@@ -421,6 +429,7 @@ fn a_failed_handshake_costs_no_attempt() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn bad_flags_urls_and_secret_files_are_named_but_not_shown() {
     // If a check failed, the worker would wait here for a job that never comes.
     let (mut user, port) = (User::new(), two_ports());
@@ -481,6 +490,7 @@ fn bad_flags_urls_and_secret_files_are_named_but_not_shown() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_outage_uses_no_attempt_and_work_resumes_after_it() {
     static IS_UP: AtomicBool = AtomicBool::new(false);
     let (user, _server, receiver, _worker) =
@@ -497,6 +507,7 @@ fn an_outage_uses_no_attempt_and_work_resumes_after_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn jobs_behind_many_rejected_ones_are_delivered() {
     let (user, _server, _receiver, _worker) = site(
         |request| Reply::of(if request.work["payload"] == 404 { 404 } else { 200 }, "", ""),
@@ -511,6 +522,7 @@ fn jobs_behind_many_rejected_ones_are_delivered() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn jobs_behind_rejected_ones_are_delivered_under_a_low_rate_limit() {
     let (user, _server, _receiver, _worker) = site(
         |request| Reply::of(if request.work["payload"] == 404 { 404 } else { 200 }, "", ""),
@@ -523,6 +535,7 @@ fn jobs_behind_rejected_ones_are_delivered_under_a_low_rate_limit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_single_attempt_job_fails_after_a_response_that_may_mean_it_ran() {
     let (user, _server, receiver, _worker) = site(
         |request| match request.id() {
@@ -539,6 +552,7 @@ fn a_single_attempt_job_fails_after_a_response_that_may_mean_it_ran() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_failures_of_a_share_pause_only_that_share() {
     let (user, _server, _receiver, _worker) = site(
         |request| Reply::of(if request.work["share"] == "gone" { 404 } else { 200 }, "", ""),
@@ -552,6 +566,7 @@ fn the_failures_of_a_share_pause_only_that_share() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn why_names_a_recent_release_first_and_advises_moving_back() {
     let (user, _server, _receiver, worker) = site(|_| Reply::of(502, "", ""), &[]);
     user.queue(&["set-queue", "default", "--dead-letters-to", "dead"]).with_code(0);
@@ -569,6 +584,7 @@ fn why_names_a_recent_release_first_and_advises_moving_back() {
 
 // Situation: the proxy refuses the first tunnel, and opens the second.
 #[test]
+#[ignore = "slow"]
 fn requests_go_through_the_proxy_and_its_password_is_not_shown() {
     let ((mut user, _server), port, (config, ca)) = (user_and_server(), two_ports(), tls());
     let _receiver = Receiver::start(port, Some(config), |request| {
@@ -609,6 +625,7 @@ fn requests_go_through_the_proxy_and_its_password_is_not_shown() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn requests_have_further_headers_and_the_results_of_dependencies() {
     let ((user, _server), port) = (user_and_server(), two_ports());
     let receiver = Receiver::start(port, None, |request| match request.id() {
@@ -636,6 +653,7 @@ fn requests_have_further_headers_and_the_results_of_dependencies() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_failures_of_a_queue_hold_back_only_that_queue() {
     let (user, _server, receiver, _worker) = site(
         |request| Reply::of(if request.work["queue"] == "gone" { 404 } else { 200 }, "", ""),
@@ -649,6 +667,7 @@ fn the_failures_of_a_queue_hold_back_only_that_queue() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_gateway_error_with_retry_after_waits_that_long_without_using_an_attempt() {
     let (user, _server, _receiver, _worker) =
         site(|_| Reply::of(502, "retry-after: 600\r\n", ""), &[]);

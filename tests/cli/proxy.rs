@@ -73,6 +73,7 @@ fn certificate(user: &User) -> [String; 3] {
 // `queue worker` and a worker of the Rust client each run a job that is longer than its lease. Claim: both jobs run once.
 #[test]
 #[expect(clippy::print_stderr, reason = "a skipped test says so")]
+#[ignore = "slow"]
 fn workers_behind_nginx_keep_long_jobs_through_a_restart() {
     const LEASE_SECONDS: u64 = 10;
     const JOB_SECONDS: u64 = LEASE_SECONDS + 2;

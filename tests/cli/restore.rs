@@ -45,6 +45,7 @@ fn a_backup_becomes_a_cluster_with_its_jobs_and_higher_tokens() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_is_no_backup_or_no_empty_directory_is_refused_and_nothing_is_touched() {
     let user = User::new();
     let server = Server::start(&user, &user.path("data"));

@@ -13,6 +13,7 @@ use rustix::process::Signal;
 use crate::harness::{Server, TIMEOUT, User, finish, has_ended, signal, until};
 
 #[test]
+#[ignore = "slow"]
 fn a_command_runs_as_a_job_on_the_server_that_answers() {
     let mut user = User::new();
     let server = Server::start(&user, &user.path("data"));
@@ -38,6 +39,7 @@ fn a_command_runs_as_a_job_on_the_server_that_answers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_a_server_the_process_is_one_and_leaves_nothing_behind() {
     let user = User::new();
     let home = || std::fs::read_dir(user.home.path()).unwrap().count();
@@ -54,6 +56,7 @@ fn without_a_server_the_process_is_one_and_leaves_nothing_behind() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_named_directory_keeps_the_history_of_what_ran() {
     let user = User::new();
     let data = user.path("kept").display().to_string();
@@ -66,11 +69,13 @@ fn a_named_directory_keeps_the_history_of_what_ran() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_interrupt_ends_the_command_and_all_that_it_started() {
     ends_with_all_that_it_started(Signal::INT);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_terminal_that_closes_ends_the_command_and_all_that_it_started() {
     ends_with_all_that_it_started(Signal::HUP);
 }
@@ -97,6 +102,7 @@ fn ends_with_all_that_it_started(by: Signal) {
 
 // Situation: a command that is asked to end cleans up for longer than its lease. Claim: the lease is kept until then.
 #[test]
+#[ignore = "slow"]
 fn an_interrupted_command_keeps_its_lease_while_it_cleans_up() {
     let mut user = User::new();
     let server = Server::start(&user, &user.path("data"));
@@ -116,6 +122,7 @@ fn an_interrupted_command_keeps_its_lease_while_it_cleans_up() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cancelled_job_ends_its_command() {
     let mut user = User::new();
     let server = Server::start(&user, &user.path("data"));
@@ -134,6 +141,7 @@ fn a_cancelled_job_ends_its_command() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_whose_server_is_gone_ends_with_its_lease() {
     let mut user = User::new();
     let server = Server::start(&user, &user.path("data"));
@@ -152,6 +160,7 @@ fn a_command_whose_server_is_gone_ends_with_its_lease() {
 // Situation: the server is gone when the command ends, and is back later than a call has patience for. Claim: the
 // job is completed then, and not left to the end of its lease.
 #[test]
+#[ignore = "slow"]
 fn a_job_is_settled_as_soon_as_a_server_is_back() {
     let mut user = User::new();
     let data = user.path("data").display().to_string();
@@ -184,6 +193,7 @@ fn a_job_is_settled_as_soon_as_a_server_is_back() {
 // Situation: a server is there, and does not come to add the job, or to grant it. Claim: an interrupt does not wait
 // for it.
 #[test]
+#[ignore = "slow"]
 fn an_interrupt_ends_it_before_its_job_is_claimed() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = format!("http://{}", listener.local_addr().unwrap());

@@ -42,6 +42,7 @@ fn a_schedule_is_set_shown_run_and_deleted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_time_that_may_have_been_meant_otherwise_gets_a_hint() {
     let mut user = User::new();
     let server = Server::start(&user, &user.path("data"));

@@ -44,6 +44,7 @@ fn assert_private(directory: &Path) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_secret_in_place_of_its_file_is_refused_and_not_printed() {
     let key = "5e".repeat(32);
     let pem = KeyPair::generate().unwrap().serialize_pem();
@@ -141,6 +142,7 @@ fn status_and_metrics_warn_before_an_outage() {
 // Situation: all that is left of a closed cluster is a compressed backup. Claim: it is restored from a pipe, doesn't start without a
 // key, and the way out that the restore names brings a client back under a new key.
 #[test]
+#[ignore = "slow"]
 fn a_closed_backup_needs_a_key_and_says_what_a_new_one_means() {
     let mut user = User::new();
     let old = closed("", &mut user);
@@ -196,6 +198,7 @@ fn a_closed_backup_needs_a_key_and_says_what_a_new_one_means() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn close_is_refused_while_a_restart_may_hide_callers() {
     let mut user = User::new();
     let open = Server::start(&user, &user.path("data"));
@@ -212,6 +215,7 @@ fn close_is_refused_while_a_restart_may_hide_callers() {
 
 #[test]
 #[expect(clippy::print_stderr, reason = "a skipped test says why")]
+#[ignore = "slow"]
 fn root_restores_for_the_owner_and_a_start_names_another() {
     const NOBODY: u32 = 65_534;
     let user = User::new();

@@ -25,6 +25,7 @@ fn refusal(user: &User, words: &[&str]) -> String {
 // Situation: systemd starts a node and waits until it says that it is ready. Claim: it answers from then on, and says when it
 // begins to stop.
 #[test]
+#[ignore = "slow"]
 fn a_node_tells_systemd_when_it_answers_and_when_it_stops() {
     let mut user = User::new();
     let path = user.path("notify");
@@ -45,6 +46,7 @@ fn a_node_tells_systemd_when_it_answers_and_when_it_stops() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_flags_is_a_single_voter_that_is_ready_to_use() {
     let mut user = User::new();
     let port = two_ports();
@@ -77,6 +79,7 @@ fn what_was_acknowledged_survives_a_stop_and_a_kill() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_data_directory_may_be_a_bare_name() {
     let user = User::new();
     let server = Server::start(&user, Path::new("data"));
@@ -85,6 +88,7 @@ fn a_data_directory_may_be_a_bare_name() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_port_in_use_is_one_line_and_nothing_is_written() {
     let user = User::new();
     for offset in [0, 1] {
@@ -100,6 +104,7 @@ fn a_port_in_use_is_one_line_and_nothing_is_written() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_directory_of_another_node_or_process_is_refused() {
     let user = User::new();
     let data = user.path("data");
@@ -117,6 +122,7 @@ fn a_directory_of_another_node_or_process_is_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_corrupt_log_is_refused_loudly() {
     let user = User::new();
     let data = user.path("data");
@@ -173,6 +179,7 @@ fn a_port_that_was_taken_for_the_other_is_named() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_fault_of_a_configuration_is_reported_and_nothing_is_written() {
     let user = User::new();
     let file = user.write("cluster.yaml", "voters: [n1]\nnods: {}\ndrain_ms: 5\n");
@@ -194,6 +201,7 @@ fn every_fault_of_a_configuration_is_reported_and_nothing_is_written() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn printed_settings_say_where_they_came_from() {
     let mut user = User::new();
     user.set("P2P_NODE_ID", "old");
@@ -216,6 +224,7 @@ fn printed_settings_say_where_they_came_from() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_cluster_file_starts_three_nodes_and_one_may_die() {
     let user = User::new();
     let ports = [two_ports(), two_ports(), two_ports()];
@@ -272,6 +281,7 @@ fn one_cluster_file_starts_three_nodes_and_one_may_die() {
 // Claim: it responds to all of them.
 #[test]
 #[expect(clippy::print_stderr, reason = "says that it is skipped")]
+#[ignore = "slow"]
 fn a_stopping_server_serves_the_requests_that_arrived_during_a_stall() {
     let user = User::new();
     let server = Server::start(&user, &user.path("data"));

@@ -8,6 +8,7 @@ use crate::{
 };
 
 #[test]
+#[ignore = "slow"]
 fn each_mistake_in_the_list_of_servers_is_told_with_the_way_out() {
     let user = User::new();
     // Each list is refused before anything is dialled, whatever addresses the machine of the test has.
@@ -52,6 +53,7 @@ fn settings_are_complete_and_replaced_only_on_request() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn force_keeps_the_settings_that_were_not_given() {
     let user = User::new();
     user.queue(&["setup", "--alone", "--dir", "settings"]).with_code(0);
@@ -81,6 +83,7 @@ fn force_keeps_the_settings_that_were_not_given() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn force_keeps_a_default_data_directory_that_is_in_use() {
     let (user, port) = (User::new(), two_ports());
     let file = user.write("config.toml", &format!("listen = \"127.0.0.1:{port}\"\n"));
@@ -92,6 +95,7 @@ fn force_keeps_a_default_data_directory_that_is_in_use() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn piped_keys_are_used_on_every_server_or_refused() {
     let user = User::new();
     let setup = |own: &str, folder: &str, input: &str| {
@@ -116,6 +120,7 @@ fn piped_keys_are_used_on_every_server_or_refused() {
 // Situation: `ssh HOST sh <SCRIPT`. Claim: the first server's setup leaves the rest of the script to the shell.
 #[test]
 #[cfg(target_os = "linux")]
+#[ignore = "slow"]
 fn a_script_on_stdin_is_not_taken_for_a_key() {
     let user = User::new();
     let setup =

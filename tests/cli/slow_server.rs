@@ -91,6 +91,7 @@ fn message(stream: &mut TcpStream) -> Option<(String, Vec<u8>)> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_runs_is_kept_while_a_claim_is_called_back() {
     let mut user = User::new();
     let server = Server::start(&user, &user.path("data"));

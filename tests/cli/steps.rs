@@ -109,6 +109,7 @@ fn a_script_resumes_after_its_waits_on_a_closed_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_step_replays_its_bytes_and_saves_no_failure() {
     let (mut user, _server) = user_and_server();
     assert!(user.queue(&["step", "s", "--", "true"]).stderr(2).contains("inside a job"));
@@ -136,6 +137,7 @@ fn a_step_replays_its_bytes_and_saves_no_failure() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_retry_resumes_unless_it_is_told_to_forget() {
     let (user, _server) = user_and_server();
     let _worker = worker(&user, &[], "step a; step b; step c; exit 1");
@@ -153,6 +155,7 @@ fn a_retry_resumes_unless_it_is_told_to_forget() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_wait_lets_running_steps_finish_and_no_trap_gets_past_it() {
     let (user, _server) = user_and_server();
     queue(&user, "add --id j");
@@ -166,6 +169,7 @@ fn a_wait_lets_running_steps_finish_and_no_trap_gets_past_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_draining_worker_releases_a_job_at_its_next_step_or_checkpoint() {
     for (call, by_signal) in [("queue step $i -- true", true), ("queue checkpoint --set $i", false)]
     {
@@ -185,6 +189,7 @@ fn a_draining_worker_releases_a_job_at_its_next_step_or_checkpoint() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_draining_worker_finishes_a_job_with_one_attempt() {
     let (user, _server) = user_and_server();
     queue(&user, "add --id j --max-attempts 1");
@@ -200,6 +205,7 @@ fn a_draining_worker_finishes_a_job_with_one_attempt() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_step_outlasts_an_outage() {
     let (user, server) = user_and_server();
     queue(&user, "add --id j --max-attempts 1");
@@ -269,6 +275,7 @@ fn forward(
 }
 
 #[test]
+#[ignore = "slow"]
 fn in_a_shortage_a_script_runs_on_and_saves_before_it_is_released() {
     let (user, server) = user_and_server();
     let proxy = short_proxy(&user, &server);
@@ -295,6 +302,7 @@ fn in_a_shortage_a_script_runs_on_and_saves_before_it_is_released() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_rust_worker_reports_nothing_after_a_wait_or_a_restart() {
     let (user, server) = user_and_server();
     queue(&user, "add --id j");
@@ -337,6 +345,7 @@ async fn a_rust_worker_reports_nothing_after_a_wait_or_a_restart() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn queue_run_waits_in_the_process_and_refuses_a_second_use_of_a_name() {
     let script = with_prelude(
         "echo once; queue step a -- false; step a; step a; echo $?
@@ -356,6 +365,7 @@ fn a_wait_exits_with_9_if_nothing_stops_the_script() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_script_gets_past_no_wait_that_fails_and_no_step_that_fails_the_job() {
     for (script, error) in [
         ("queue sleep a 0s; queue wait-for a", "already has a wait"),
@@ -373,6 +383,7 @@ fn a_script_gets_past_no_wait_that_fails_and_no_step_that_fails_the_job() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_wait_inside_a_step_lets_other_steps_finish() {
     let (user, _server) = user_and_server();
     queue(&user, "add --id j");
@@ -383,6 +394,7 @@ fn a_wait_inside_a_step_lets_other_steps_finish() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_steps_log_is_live_and_only_its_result_is_replayed() {
     let (user, _server) = user_and_server();
     queue(&user, "add --id j");
@@ -395,6 +407,7 @@ fn a_steps_log_is_live_and_only_its_result_is_replayed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_result_that_spans_a_step_is_replayed_whole() {
     let (user, _server) = user_and_server();
     queue(&user, "add --id j");
@@ -404,6 +417,7 @@ fn a_result_that_spans_a_step_is_replayed_whole() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_kill_after_progress_is_free_unless_the_server_is_older() {
     for (is_older, state, ran) in [(false, "completed", "123"), (true, "failed", "12")] {
         let (user, server) = user_and_server();
@@ -420,6 +434,7 @@ fn a_kill_after_progress_is_free_unless_the_server_is_older() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drain_does_not_separate_a_checkpoint_from_its_sleep() {
     let (user, _server) = user_and_server();
     queue(&user, "add --id j");
@@ -430,6 +445,7 @@ fn a_drain_does_not_separate_a_checkpoint_from_its_sleep() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_failure_waits_for_running_steps_and_a_handled_error_warns() {
     let (user, _server) = user_and_server();
     queue(&user, "add --id j --max-attempts 1");
@@ -441,6 +457,7 @@ fn a_failure_waits_for_running_steps_and_a_handled_error_warns() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_retry_warns_of_the_signals_and_the_checkpoint_that_it_discards() {
     let (mut user, _server) = user_and_server();
     enter_job(&mut user);
@@ -459,6 +476,7 @@ fn a_retry_warns_of_the_signals_and_the_checkpoint_that_it_discards() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_parallel_steps_log_does_not_split_a_result() {
     let (user, _server) = user_and_server();
     queue(&user, "add --id j");

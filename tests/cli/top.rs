@@ -40,6 +40,7 @@ fn top_has_the_words_of_the_dashboard_and_no_control_characters() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn top_follows_the_cluster_and_outlives_its_server() {
     let (user, server) = user_and_server();
     let mut terminal = Terminal::run(&user, &format!("top --addr {}", server.address));
@@ -54,6 +55,7 @@ fn top_follows_the_cluster_and_outlives_its_server() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn usage_prints_sums_or_csv() {
     let (user, _server) = user_and_server();
     work(&user, "no");

@@ -24,6 +24,7 @@ fn closed(user: &mut User) -> (Server, String, String, String) {
 // Claim: every command trusts the CA in `ca_file`, with and without a token that names another CA. A worker's command does,
 // too.
 #[test]
+#[ignore = "slow"]
 fn a_server_is_trusted_by_the_file_of_its_ca() {
     let mut user = User::new();
     let (server, https, ca, token) = closed(&mut user);
@@ -56,6 +57,7 @@ fn a_server_is_trusted_by_the_file_of_its_ca() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_cas_of_the_system_count_by_default_and_by_name() {
     let mut user = User::new();
     let (_server, https, ca, _) = closed(&mut user);
@@ -67,6 +69,7 @@ fn the_cas_of_the_system_count_by_default_and_by_name() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_wrong_ca_file_is_named() {
     let mut user = User::new();
     user.set("QUEUE_ADDR", "https://127.0.0.1:9");

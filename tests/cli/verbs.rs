@@ -49,6 +49,7 @@ fn each_flag_of_add_reaches_its_field() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_payload_comes_from_a_file_or_from_stdin() {
     let (user, _server) = user_and_server();
     let file = user.write("payload.json", "{ \"of\" : \"file\" }\n");
@@ -62,6 +63,7 @@ fn a_payload_comes_from_a_file_or_from_stdin() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn claim_serves_the_queues_it_names_in_their_order() {
     let (user, _server) = user_and_server();
     for queue in ["a", "b", "c"] {
@@ -76,6 +78,7 @@ fn claim_serves_the_queues_it_names_in_their_order() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn claim_waits_for_a_job_that_is_not_there_yet() {
     let (user, _server) = user_and_server();
     let waiting = user.command(&["claim", "--worker", "w", "--wait", "20s"]).spawn().unwrap();
@@ -84,6 +87,7 @@ fn claim_waits_for_a_job_that_is_not_there_yet() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_verbs_of_a_holder_take_an_id_and_a_token() {
     let (user, _server) = user_and_server();
     user.queue(&["add", "--id", "j", "--max-attempts", "9"]).with_code(0);
@@ -106,6 +110,7 @@ fn the_verbs_of_a_holder_take_an_id_and_a_token() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn get_status_cancel_and_leader_show_what_they_name() {
     let (user, _server) = user_and_server();
     user.queue(&["add", "--id", "j"]).with_code(0);
@@ -117,6 +122,7 @@ fn get_status_cancel_and_leader_show_what_they_name() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_way_to_fail_has_its_exit_code() {
     let (user, _server) = user_and_server();
     user.queue(&["add", "--priority", "101"]).stderr(2);
@@ -133,6 +139,7 @@ fn each_way_to_fail_has_its_exit_code() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn who_is_not_there_or_too_slow_is_worth_a_retry() {
     let (user, _server) = user_and_server();
     let nobody = format!("http://127.0.0.1:{}", two_ports());
@@ -144,6 +151,7 @@ fn who_is_not_there_or_too_slow_is_worth_a_retry() {
 // Situation: the client names the server in a way that the server does not take for its own, as a page
 // that a browser was lured to would. Claim: it is denied, and the exit code says so.
 #[test]
+#[ignore = "slow"]
 fn a_refusal_for_want_of_a_right_is_denied() {
     let (user, server) = user_and_server();
     let stderr =

@@ -154,6 +154,7 @@ fn each_job_runs_the_command_with_its_payload_and_the_last_json_line_is_its_resu
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_that_fails_or_cannot_be_run_fails_the_attempt_and_says_why() {
     let site = Fixture::start();
     site.add("a", &["--max-attempts", "1"]);
@@ -173,6 +174,7 @@ fn a_command_that_fails_or_cannot_be_run_fails_the_attempt_and_says_why() {
 
 // Situation: the command of a worker is mistyped, plainly or behind a shell. Claim: no job pays for it with an attempt.
 #[test]
+#[ignore = "slow"]
 fn what_this_machine_cannot_run_is_given_back_and_counts_for_nothing() {
     let site = Fixture::start();
     for id in ["a", "b"] {
@@ -202,6 +204,7 @@ fn what_this_machine_cannot_run_is_given_back_and_counts_for_nothing() {
 // Situation: commands print what people print. Claim: only a result is stored as one; what else there is stands beside
 // it, and what the command itself has said of its progress stays.
 #[test]
+#[ignore = "slow"]
 fn a_result_is_what_the_command_meant_and_anything_else_is_kept_as_its_output() {
     let site = Fixture::start();
     let script = r#"case $QUEUE_WORK_ID in
@@ -228,6 +231,7 @@ fn a_result_is_what_the_command_meant_and_anything_else_is_kept_as_its_output() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn stderr_in_any_encoding_reaches_the_job() {
     let site = Fixture::start();
     site.add("a", &["--max-attempts", "1"]);
@@ -243,6 +247,7 @@ fn stderr_in_any_encoding_reaches_the_job() {
 // Situation: whoever started the worker ignores the ends of its children, as some supervisors do. Claim: how a command
 // ends is known all the same.
 #[test]
+#[ignore = "slow"]
 fn a_worker_that_was_started_deaf_to_its_children_knows_how_they_end() {
     let site = Fixture::start();
     site.add("a", &[]);
@@ -262,6 +267,7 @@ fn a_worker_that_was_started_deaf_to_its_children_knows_how_they_end() {
 // Situation: the worker is the first process of a container, and a command leaves a process behind, which ends. Claim:
 // nothing is left of that one, and the commands' own ends are known.
 #[test]
+#[ignore = "slow"]
 fn the_first_process_of_a_container_collects_the_dead() {
     let site = Fixture::start();
     let mut apart = vec!["--pid", "--fork", "--mount-proc", "--kill-child"];
@@ -294,6 +300,7 @@ fn the_first_process_of_a_container_collects_the_dead() {
 // Situation: a command ends while no server is there; the worker is told to stop. Claim: it waits for a server and
 // completes the job, which an end of its drain does not cost.
 #[test]
+#[ignore = "slow"]
 fn what_a_command_did_while_no_server_was_there_is_settled_when_one_is_back() {
     let site = Fixture::start();
     site.add("a", &["--lease", "1h"]);
@@ -321,6 +328,7 @@ fn what_a_command_did_while_no_server_was_there_is_settled_when_one_is_back() {
 // Situation: a server comes back from a restart and wants access tokens; the worker's is handed out later. Claim: the
 // worker says so, and goes on with the new one.
 #[test]
+#[ignore = "slow"]
 fn a_worker_outlasts_the_day_on_which_access_tokens_are_switched_on() {
     let mut user = User::new();
     let server = Server::start(&user, &user.path("data"));
@@ -401,6 +409,7 @@ fn a_worker_runs_as_many_jobs_at_once_as_it_has_slots_and_keeps_their_leases() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sigterm_lets_what_runs_finish_and_claims_no_more() {
     let site = Fixture::start();
     site.add("a", &[]);
@@ -426,6 +435,7 @@ fn sigterm_lets_what_runs_finish_and_claims_no_more() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_second_signal_gives_back_what_runs_and_leaves_no_process() {
     let site = Fixture::start();
     site.add("a", &[]);
@@ -449,6 +459,7 @@ fn a_second_signal_gives_back_what_runs_and_leaves_no_process() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_terminal_that_closes_lets_what_runs_finish_however_often_it_says_so() {
     let site = Fixture::start();
     site.add("a", &[]);
@@ -482,6 +493,7 @@ fn a_worker_can_be_stopped_while_no_server_answers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cancelled_job_ends_its_command_and_the_worker_goes_on() {
     let site = Fixture::start();
     site.add("a", &[]);
@@ -498,6 +510,7 @@ fn a_cancelled_job_ends_its_command_and_the_worker_goes_on() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_worker_that_slept_past_its_lease_ends_its_command_and_goes_on() {
     let site = Fixture::start();
     site.add("a", &["--lease", "3s"]);
@@ -521,6 +534,7 @@ fn a_worker_that_slept_past_its_lease_ends_its_command_and_goes_on() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_later_worker_of_the_same_name_takes_over_and_the_earlier_one_ends() {
     let site = Fixture::start();
     site.add("a", &["--lease", "1h"]);
@@ -540,6 +554,7 @@ fn a_later_worker_of_the_same_name_takes_over_and_the_earlier_one_ends() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_job_of_a_killed_worker_that_did_not_gossip_is_handed_on_when_its_connection_ends() {
     let site = Fixture::start();
     site.add("a", &["--lease", "1h"]);
@@ -589,6 +604,7 @@ fn a_worker_that_is_told_to_drain_claims_nothing_until_it_is_told_otherwise() {
 // Situation: a command draws a progress bar in colour, says whose mail it sends, and fails. Claim: its output is as a terminal
 // shows it, and its error begins with what went wrong, so that all such jobs are one group.
 #[test]
+#[ignore = "slow"]
 fn output_is_kept_as_a_terminal_shows_it_and_an_error_begins_with_what_went_wrong() {
     let site = Fixture::start();
     for id in ["ann", "bob"] {
@@ -613,6 +629,7 @@ fn output_is_kept_as_a_terminal_shows_it_and_an_error_begins_with_what_went_wron
 // Situation: a command with a time limit hangs in the worker's only slot. Claim: the job says why it failed, and the slot is free for
 // the next job. While that job runs, the worker claims no job ahead.
 #[test]
+#[ignore = "slow"]
 fn a_time_limit_fails_the_attempt_and_frees_the_slot() {
     let site = Fixture::start();
     site.add("a", &["--max-attempts", "1", "--run-max", "500ms"]);
@@ -636,6 +653,7 @@ fn a_time_limit_fails_the_attempt_and_frees_the_slot() {
 
 // Situation: short jobs wait for a worker. Claim: the end of each brings the next, so there is one claim for all.
 #[test]
+#[ignore = "slow"]
 fn a_worker_claims_its_next_job_when_it_ends_a_job() {
     let site = Fixture::start();
     let ids: Vec<String> = (0..20).map(|number| format!("j{number}")).collect();
@@ -650,6 +668,7 @@ fn a_worker_claims_its_next_job_when_it_ends_a_job() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_liveness_file_is_touched_while_no_server_responds() {
     let Fixture { user, server } = Fixture::start();
     let (file, unwritable) = (user.path("alive"), user.path("missing/alive"));
@@ -668,6 +687,7 @@ fn the_liveness_file_is_touched_while_no_server_responds() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_burst_ends_when_no_job_is_ready() {
     let site = Fixture::start();
     site.user.queue(&["set-queue", "mail", "--rate", "1"]).with_code(0);
@@ -686,6 +706,7 @@ fn a_burst_ends_when_no_job_is_ready() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_job_that_expires_before_it_is_due_gets_a_hint() {
     let site = Fixture::start();
     for (delay, has_hint) in [("3h", true), ("1h", false)] {

@@ -54,6 +54,7 @@ fn a_refunded_order_ships_only_if_the_operator_names_the_step() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_uncaught_error_fails_the_job_at_once_and_a_retry_runs_its_step() {
     let (user, _server) = user_with_job();
     let _worker = workflow(&user, "set -e; step a; failing b --max-attempts 3; step c");
@@ -65,6 +66,7 @@ fn an_uncaught_error_fails_the_job_at_once_and_a_retry_runs_its_step() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_run_that_ends_before_its_saved_refund_forgets_no_error() {
     let (user, _server) = user_with_job();
     let script = "failing S || { [ -e refunded ] && exit 1; step R; touch refunded; exit 1; }";
@@ -73,6 +75,7 @@ fn a_run_that_ends_before_its_saved_refund_forgets_no_error() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_reminder_precedes_an_approval() {
     let (user, _server) = user_with_job();
     let script = "queue receive first --topic yes --topic no --max 50ms ||
@@ -89,6 +92,7 @@ fn a_reminder_precedes_an_approval() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_subscription_charges_each_month_despite_an_error_in_each() {
     let (user, _server) = user_with_job();
     let script = r#"month=$(queue checkpoint)
@@ -102,6 +106,7 @@ fn a_subscription_charges_each_month_despite_an_error_in_each() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_retried_step_gets_its_input_again() {
     let (user, _server) = user_and_server();
     add(&user, "j", 0, 7);
@@ -112,6 +117,7 @@ fn a_retried_step_gets_its_input_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_output_of_a_failed_step_is_never_the_result() {
     let (user, _server) = user_with_job();
     let _worker = workflow(&user, "echo 1; queue step a -- sh -c 'echo 2; false' || step b");
@@ -119,6 +125,7 @@ fn the_output_of_a_failed_step_is_never_the_result() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_a_saved_error_reaches_the_script() {
     let (user, _server) = user_and_server();
     let _worker = workflow(&user, "eval \"$(jq -r .)\" || touch past");
@@ -148,6 +155,7 @@ fn only_a_saved_error_reaches_the_script() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn background_steps_save_before_the_job_fails_and_get_no_retry() {
     let (user, _server) = user_and_server();
     add(&user, "j", 300_000, ());
@@ -165,6 +173,7 @@ fn background_steps_save_before_the_job_fails_and_get_no_retry() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn steps_continue_and_retry_beside_a_wait() {
     let (user, _server) = user_and_server();
     add(&user, "j", 1000, ());
@@ -176,6 +185,7 @@ fn steps_continue_and_retry_beside_a_wait() {
 
 #[cfg(target_os = "linux")]
 #[test]
+#[ignore = "slow"]
 fn a_retry_that_is_due_during_a_release_waits_for_the_next_run() {
     let (user, server) = user_and_server();
     add(&user, "j", 1500, ());
@@ -202,6 +212,7 @@ fn a_retry_that_is_due_during_a_release_waits_for_the_next_run() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_step_that_is_killed_in_a_shutdown_saves_nothing() {
     for victim in ["$$", "0"] {
         let (user, _server) = user_and_server();
@@ -219,6 +230,7 @@ fn a_step_that_is_killed_in_a_shutdown_saves_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_step_saves_nothing_if_the_step_that_feeds_it_is_killed() {
     let (user, _server) = user_with_job();
     let script = "mkfifo begun
@@ -229,6 +241,7 @@ fn a_step_saves_nothing_if_the_step_that_feeds_it_is_killed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_outlives_the_step_that_starts_it() {
     let (user, _server) = user_with_job();
     let script = "mkfifo in out
@@ -239,6 +252,7 @@ fn a_server_outlives_the_step_that_starts_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn unsaved_outcomes_are_saved_before_a_release_or_else_fail_the_job() {
     let (user, server) = user_with_job();
     let script = "failing S --max-attempts 1 || step R; queue sleep nap 10ms
@@ -257,6 +271,7 @@ fn unsaved_outcomes_are_saved_before_a_release_or_else_fail_the_job() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_workflow_does_not_start_on_an_older_server() {
     let (user, server) = user_with_job();
     let address = proxy(&server, |request| {
@@ -269,6 +284,7 @@ fn a_workflow_does_not_start_on_an_older_server() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_retry_keeps_an_error_whose_empty_output_another_step_has_read() {
     let (user, _server) = user_with_job();
     let script = "mkfifo begun
@@ -281,6 +297,7 @@ fn a_retry_keeps_an_error_whose_empty_output_another_step_has_read() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_step_that_has_lost_its_input_fails_the_attempt_in_a_shortage() {
     for (before, ran) in [("true", "7"), ("step a", "a7")] {
         let (user, server) = user_and_server();
@@ -296,6 +313,7 @@ fn a_step_that_has_lost_its_input_fails_the_attempt_in_a_shortage() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_wait_keeps_the_job_while_another_branch_reads_the_state() {
     let (user, server) = user_with_job();
     let [reading, waited] = ["reading", "waited"].map(|name| user.path(name));

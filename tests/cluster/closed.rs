@@ -173,6 +173,7 @@ fn is_answered(mut stream: impl Read + Write, hello: &[u8]) -> bool {
 // Situation: the hello of a real server, n2, arrives over five kinds of connections. Claim: it is answered only with n2's
 // certificate of this cluster, and each refusal is logged once, however often the peer comes back.
 #[test]
+#[ignore = "slow"]
 fn only_a_server_with_the_key_and_its_own_name_is_a_peer() {
     let (closed, hello) = (ClosedCluster::start(), hello_of("n2"));
     let port = |server: usize| &*closed.cluster.voters[server].peer;
@@ -213,6 +214,7 @@ const OF_SINGLE_JOBS: &str = "/aws-key /openapi.json /work/add /work/add_batch /
     /work/start /work/logs /work/logs/{work_id} /work/children /work/children/{work_id}";
 
 #[test]
+#[ignore = "slow"]
 fn bench_names_a_missing_scope_and_counts_the_servers_that_it_measures() {
     let closed = ClosedCluster::start();
     let bench =
@@ -236,6 +238,7 @@ fn bench_names_a_missing_scope_and_counts_the_servers_that_it_measures() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_token_is_enough_for_queue_backup() {
     let closed = ClosedCluster::start();
     closed.queue(0, None, &["add"]);

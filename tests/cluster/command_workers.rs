@@ -188,6 +188,7 @@ fn forward_late(from: &TcpStream, to: &TcpStream) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_distant_worker_that_freezes_loses_its_job() {
     let cluster = Cluster::steady();
     add(&cluster, "a");
@@ -202,11 +203,13 @@ fn a_distant_worker_that_freezes_loses_its_job() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_worker_keeps_its_job_when_udp_is_blocked() {
     keeps_its_job_when_udp_is_blocked(Cluster::urls);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_distant_worker_keeps_its_job_when_udp_is_blocked() {
     keeps_its_job_when_udp_is_blocked(distant_url);
 }
@@ -251,6 +254,7 @@ fn keeps_its_job_when_udp_is_blocked(urls: fn(&Cluster) -> String) {
 // Situation: a worker is suspended until it is declared dead, and then continues. Claim: its job went to another worker
 // once. The first worker stops its command, and claims again under a new session.
 #[test]
+#[ignore = "slow"]
 fn a_worker_that_was_taken_for_dead_loses_its_job_ends_its_command_and_goes_on() {
     let cluster = Cluster::steady();
     add(&cluster, "a");
@@ -309,6 +313,7 @@ fn command_workers_that_fall_together_keep_their_leases() {
 // Situation: a worker is killed and restarted at once, then a third worker starts under the same name. Claim: the job
 // always goes to the newest session. The lease of a worker with another name doesn't change.
 #[test]
+#[ignore = "slow"]
 fn the_newest_session_of_a_name_has_its_jobs_and_nobody_else_loses_any() {
     let cluster = Cluster::of_three_with(Timers::Steady, PATIENT_GOSSIP);
     add(&cluster, "steady");

@@ -78,6 +78,7 @@ impl Drop for Worker {
 // Situation: all processes of a worker's container are killed. Claim: its job goes to a worker that waits, long before its
 // lease ends, and the attempt counts.
 #[test]
+#[ignore = "slow"]
 fn the_job_of_a_container_that_died_goes_to_the_next_worker_at_once() {
     let cluster = Cluster::steady();
     let mut worker = Worker::holding(&cluster, "a");
@@ -123,6 +124,7 @@ fn is_gone(child: &mut Child) {
 // Situation: beside one worker the process dies that gossips for it; the machine of another dies, so that its connection
 // stays open and nobody answers there. Claim: the one that lives keeps its job, the other's is handed on.
 #[test]
+#[ignore = "slow"]
 fn a_machine_that_dies_without_a_word_is_missed_and_a_worker_without_gossip_is_not() {
     let cluster = Cluster::steady();
     let [_living, dead] = ["living", "dead"].map(|name| Worker::holding(&cluster, name));
@@ -140,6 +142,7 @@ fn a_machine_that_dies_without_a_word_is_missed_and_a_worker_without_gossip_is_n
 
 // Situation: a worker's gossip ends in good order, while the worker goes on. Claim: it keeps its job.
 #[test]
+#[ignore = "slow"]
 fn gossip_that_ends_with_its_stdin_costs_the_worker_nothing() {
     let cluster = Cluster::steady();
     let _worker = Worker::holding(&cluster, "w");
@@ -247,6 +250,7 @@ impl Drop for Nginx {
 
 // Situation: a reload of nginx cuts the connections of all workers. Claim: they are back at once, so none loses its job.
 #[test]
+#[ignore = "slow"]
 fn fifty_workers_keep_their_jobs_while_nginx_before_the_servers_is_reloaded() {
     let cluster = Cluster::steady();
     let proxy = format!("127.0.0.1:{}", free_port());

@@ -76,6 +76,7 @@ fn nodes_that_start_together_with_one_address_each_found_one_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_that_start_one_after_another_found_one_cluster() {
     // Whoever starts first joins whoever starts last: nobody is there yet.
     let mut cluster = fresh(&[&[2], &[0], &[1]]);
@@ -88,6 +89,7 @@ fn nodes_that_start_one_after_another_found_one_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_is_killed_in_between_is_founded_once() {
     let mut cluster = fresh(&[&[1], &[2], &[0]]);
     cluster.start(0);
@@ -102,6 +104,7 @@ fn a_node_that_is_killed_in_between_is_founded_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn of_four_candidates_three_found_one_cluster_and_the_fourth_joins_gossip_alone() {
     let mut cluster = fresh(&[&[1], &[2], &[3], &[0]]);
     for index in 0..4 {

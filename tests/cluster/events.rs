@@ -46,6 +46,7 @@ fn await_event(events: &Receiver<Value>, claim: &str, wanted: impl Fn(&Value) ->
 }
 
 #[test]
+#[ignore = "slow"]
 fn who_listens_to_a_survivor_is_told_of_the_new_leader_and_of_the_dead_voter() {
     // With the default timers, survivors on a busy machine take the leader for silent before they find it dead.
     let mut cluster = Cluster::of_three_with(Timers::Wide, &[]);

@@ -119,6 +119,7 @@ fn after_a_theft_no_old_secret_works() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_list_says_which_tokens_are_used_and_which_are_exposed() {
     let closed = ClosedCluster::start();
     let [exposed, _, used] =

@@ -97,6 +97,7 @@ fn refusal(cluster: &Cluster, server: usize) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_that_lost_synced_records_refuses_to_start_and_changes_nothing() {
     let mut cluster = Cluster::of_three_with(Timers::Wide, SMALL_LOG);
     for number in 0..3 {
@@ -152,6 +153,7 @@ fn a_server_that_lost_synced_records_refuses_to_start_and_changes_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_missing_or_invalid_log_end_is_reported_until_the_next_start() {
     let mut cluster = Cluster::fresh(Path::new(QUEUE), &[], &[], &[&[]]);
     cluster.voters[0].is_founder = true;

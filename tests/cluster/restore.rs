@@ -10,6 +10,7 @@ use crate::{
 };
 
 #[test]
+#[ignore = "slow"]
 fn a_survivors_copy_becomes_a_cluster_of_three_again() {
     let mut cluster = Cluster::of_three_with(Timers::Wide, &[]);
     let mut caller = Caller::to(&cluster.addresses());

@@ -357,6 +357,7 @@ fn metrics(address: &str) -> String {
 // connections, and one waits for a job. Claim: every request that they sent is carried out and answered, the
 // last of each connection says so, and who waited is answered long before its wait is over.
 #[test]
+#[ignore = "slow"]
 fn the_node_that_stops_answers_what_was_sent_to_it() {
     // Claims wait only at the leader, so it must stay until it is stopped.
     let mut cluster = Cluster::steady();

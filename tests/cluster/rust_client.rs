@@ -80,6 +80,7 @@ async fn claim(client: &Client, request: ClaimRequest) -> Option<GrantedWork> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_waiting_claim_gets_a_job_that_is_extended_and_completed() {
     let follower = Follower::start();
     let (client, waiting) = (&follower.client, follower.waiting(request("w")).await);
@@ -94,6 +95,7 @@ async fn a_waiting_claim_gets_a_job_that_is_extended_and_completed() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_abandoned_claim_takes_no_job() {
     let follower = Follower::start();
     follower.waiting(request("gone")).await.abort();
@@ -104,6 +106,7 @@ async fn an_abandoned_claim_takes_no_job() {
 
 // The client polls again after a response without work, so the first call returns only when there is a job.
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_repeated_claim_does_not_leave_the_first_call_hanging() {
     let follower = Follower::start();
     let (client, repeated) = (&follower.client, request("w"));

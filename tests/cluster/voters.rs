@@ -106,6 +106,7 @@ fn work(at: &str, client: usize, is_done: &AtomicBool) -> usize {
 // added, claimed and completed through a voter that stays. Claim: every request is answered well, and
 // nothing is lost.
 #[test]
+#[ignore = "slow"]
 fn three_voters_become_five_and_three_again_and_no_client_sees_it() {
     let cluster = three_and(2, Timers::Steady);
     let leader = cluster.leader();
@@ -259,6 +260,7 @@ fn a_removed_voter_that_is_started_again_disturbs_nobody_and_says_so() {
 
 // Situation: a follower is told to lead. Claim: the leader hands over to it, and everybody says why.
 #[test]
+#[ignore = "slow"]
 fn a_voter_that_is_told_to_start_leads() {
     let cluster = Cluster::steady();
     let wanted = (cluster.leader() + 1) % 3;

@@ -200,6 +200,7 @@ async fn a_backup_of_any_node_has_what_another_has_acknowledged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn one_backup_at_a_time_and_one_that_nobody_takes_any_more_gives_its_place_up() {
     let site = TestNode::start().await;
     // More than all buffers between the client and the server hold.

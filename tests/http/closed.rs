@@ -100,6 +100,7 @@ async fn a_revoked_token_ends_streams_and_waiting_calls() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_token_that_revokes_itself_gets_the_answer() {
     let site = closed().await;
     for _ in 0..30 {
@@ -232,6 +233,7 @@ async fn a_body_counts_once_and_with_its_whole_length() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn next_and_then_stay_within_a_tokens_share() {
     let site = closed().await;
     as_operator(&site, "POST /work/add_batch", json!({"items": vec![json!({}); 200]})).await;

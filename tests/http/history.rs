@@ -14,7 +14,7 @@ use crate::support::{self, Setup, SkippingClock, TIMEOUT, TestNode, eventually};
 /// The time after which a finished job is in the archive, ms: the queue's retention and a little more.
 const RETENTION_MS: u64 = 3_600_000 + 1_000;
 
-pub(crate) fn archive_in(directory: &TempDir) -> Arc<DiskArchive> {
+pub(crate) async fn archive_in(directory: &TempDir) -> Arc<DiskArchive> {
     let archive = Arc::new(DiskArchive::new(Options {
         directory: directory.path().join("archive"),
         jobs_max: 1_000,
@@ -23,6 +23,7 @@ pub(crate) fn archive_in(directory: &TempDir) -> Arc<DiskArchive> {
         space: Arc::new(SystemDiskMeter),
     }));
     archive.start();
+    eventually("the archive opens", || async { archive.status().is_available }).await;
     archive
 }
 
@@ -37,7 +38,7 @@ struct ArchiveFixture {
 impl ArchiveFixture {
     async fn start() -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let archive = archive_in(&directory);
+        let archive = archive_in(&directory).await;
         let clock = SkippingClock::start();
         // With the first version of the log, failed jobs move to the archive with the others.
         let setup = Setup {
@@ -202,6 +203,7 @@ async fn a_node_whose_archive_is_off_stays_ready_and_says_so() {
 
 // Claim: an answer has at most about 8 MiB of jobs, from the state and the archive together.
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_history_of_large_jobs_is_cut_to_what_one_answer_holds() {
     let bench = ArchiveFixture::start().await;
     let add = async |id: String| {

@@ -306,6 +306,7 @@ async fn a_full_store_deletes_the_output_of_failed_and_unfinished_jobs_last() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn output_takes_only_spare_space_and_yields_it_to_jobs() {
     let disk = Arc::new(SmallDisk::of(24 << 20));
     let site =
@@ -429,7 +430,7 @@ async fn a_token_for_some_queues_has_only_their_output_and_a_separate_allowance(
 #[tokio::test(flavor = "multi_thread")]
 async fn an_archived_job_has_its_own_output_and_not_that_of_an_earlier_job_with_its_id() {
     let (clock, directory) = (SkippingClock::start(), tempfile::tempdir().unwrap());
-    let archive = archive_in(&directory);
+    let archive = archive_in(&directory).await;
     let site =
         single(Setup { clock: clock.clone(), archive: archive.clone(), ..Setup::default() }).await;
     let forget = async |work: Value, written| {

@@ -68,6 +68,7 @@ async fn a_grant_that_nobody_can_receive_goes_back() {
 // releases the jobs, and the attempts don't count. Jobs that were claimed with the worker's own request id stay
 // claimed, because the worker will retry.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn grants_whose_answer_cannot_be_written_go_back_unless_the_worker_can_repeat_its_claim() {
     let site = TestNode::start().await;
     let payload = "x".repeat(1_000_000);

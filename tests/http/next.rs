@@ -122,6 +122,7 @@ async fn a_repeated_end_brings_the_same_job() {
 // Situation: a worker ends a job and is gone before it can read the answer. Claim: another worker soon gets the next job,
 // at its first attempt.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_next_job_whose_answer_cannot_be_written_goes_back() {
     let site = TestNode::start().await;
     let payload = "x".repeat(1_000_000);

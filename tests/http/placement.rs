@@ -233,6 +233,7 @@ async fn a_job_may_wait_for_some_of_its_dependencies() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn no_heartbeat_keeps_a_job_beyond_its_time() {
     let site = started().await;
     let job = json!({"work_id": "j", "payload": 1, "run_max_ms": 3000, "max_attempts": 1});

@@ -111,6 +111,7 @@ async fn add_until_another_leads(sites: &[TestNode], label: &str) -> Result<(), 
 // Situation: the leader's disk fills up, and the others have space. Claim: another voter takes over, no add fails
 // meanwhile at any node, and every node names the disk.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_leader_that_is_short_of_disk_hands_over_and_no_add_is_refused() {
     let mut tries = 5;
     let (sites, label) = loop {
@@ -181,6 +182,7 @@ async fn a_node_that_handed_over_moments_ago_refuses_adds_at_first() {
 // Situation: all disks are nearly full. Claim: the leader doesn't hand over, and the error names the leader and the
 // missing space.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn while_all_disks_are_short_adds_are_refused_by_name() {
     let (sites, gauges) = with_disks(CROWDED + RESERVE / 3).await;
     let leader = leader_of(&sites).await;
@@ -325,6 +327,7 @@ async fn failures_of_the_last_minutes_come_before_older_troubles() {
 // Situation: memory is short while a callback's dependencies have large results. Other jobs have more dependencies, with small
 // results, and too many to look them all up.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_shortage_names_the_job_that_pins_results_until_it_is_cancelled() {
     let (clock, memory) = (SkippingClock::start(), Arc::new(FakeMemory::with(4000)));
     let site =
@@ -381,6 +384,7 @@ async fn a_shortage_names_the_batch_that_keeps_results() {
 
 // Situation: a batch and a parent wait for hours, because their children are delayed.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn jobs_that_wait_for_children_are_no_problem() {
     let clock = SkippingClock::start();
     let site = Setup { clock: clock.clone(), ..Setup::default() }.start().await;

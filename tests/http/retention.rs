@@ -54,7 +54,7 @@ async fn a_nearly_full_server_evicts_old_results_after_the_retention_is_shortene
 async fn the_history_is_newest_first_with_any_retention() {
     for retention in ["5m", "7d"] {
         let (clock, directory) = (SkippingClock::start(), tempfile::tempdir().unwrap());
-        let archive = archive_in(&directory);
+        let archive = archive_in(&directory).await;
         let site = Setup { clock: clock.clone(), archive, ..Setup::default() }.start().await;
         site.until_upgraded().await;
         site.put("/retention", &json!({"retention_ms": retention}).to_string()).await;
@@ -80,7 +80,7 @@ async fn a_removed_dependency_comes_from_the_archive_or_is_marked() {
     let directory = tempfile::tempdir().unwrap();
     let whole = json!([{"work_id": "part", "state": "completed", "result": 7}]);
     let marked = json!([{"work_id": "part", "state": "completed", "omitted": true}]);
-    let with_archive = Setup { archive: archive_in(&directory), ..Setup::default() };
+    let with_archive = Setup { archive: archive_in(&directory).await, ..Setup::default() };
     for (setup, expected) in
         [(with_archive, vec![&whole, &whole]), (Setup::default(), vec![&marked, &marked])]
     {

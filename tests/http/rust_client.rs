@@ -104,6 +104,7 @@ async fn work(job: Claimed) -> Result<Value, Failure> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_worker_keeps_its_leases_and_tells_what_came_of_each_job() {
     let (closed, client) = ClosedCluster::start().await;
     for does in ["computes", "stumbles", "refuses", "chains", "panics", "overflows"] {

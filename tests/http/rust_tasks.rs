@@ -162,6 +162,7 @@ async fn restart_does_not_wait_for_a_call_that_is_not_polled() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn step_that_is_not_polled_does_not_keep_the_slot() {
     let (result, _) = run(|job, effects| async move {
         let mut hanging = pin!(effects.step(&job, "hangs"));

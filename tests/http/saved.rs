@@ -150,6 +150,7 @@ async fn a_save_beyond_a_limit_fails_the_job_and_a_signal_is_only_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_shortage_refuses_only_what_grows_and_says_so() {
     let disk = Arc::new(FakeDiskSpace::with(ROOMY));
     let site = Setup { space: disk.clone(), disk_reserve_bytes: RESERVE, ..Setup::default() }

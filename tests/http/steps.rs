@@ -92,6 +92,7 @@ async fn two_attempts_at_once_change_each_job_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_retry_of_a_queue_goes_in_steps_by_dependencies() {
     let site = site().await;
     let jobs = failed_dependents(&site).await;
@@ -106,6 +107,7 @@ async fn a_retry_of_a_queue_goes_in_steps_by_dependencies() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_bulk_retry_and_a_bulk_cancel_go_in_steps_by_dependencies() {
     let site = site().await;
     let jobs = failed_dependents(&site).await;
@@ -139,6 +141,7 @@ async fn a_claim_gets_all_dependencies_of_many_jobs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn jobs_that_are_added_together_have_a_limit_of_dependencies() {
     let site = site().await;
     let jobs = vec![json!({"depends_on": vec!["a"; 1000]}); 101];

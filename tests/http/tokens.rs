@@ -247,8 +247,12 @@ async fn a_token_is_refused_from_its_expiry_on() {
     let listed = site.get("/tokens").await.json()["tokens"][0].clone();
     let at = |field: &str| listed[field].as_u64().unwrap();
     assert_eq!(at("expires_at_ms"), at("created_at_ms") + 3000);
-    eventually("it expires", async || send(&site, "GET /work/status", &token).await.status == 401)
-        .await;
+    // A request that is in flight at the expiry loses its connection.
+    let is_refused = async || {
+        let reply = site.try_send("GET", "/work/status", &[("Authorization", &token)], b"").await;
+        reply.is_some_and(|reply| reply.status == 401)
+    };
+    eventually("it expires", is_refused).await;
     assert_eq!(site.get("/tokens").await.json()["count"], 0);
 }
 

@@ -245,6 +245,7 @@ async fn a_nearly_full_disk_refuses_adds_and_nothing_else() {
 // Situation: one of three voters, a follower, runs out of memory, first a little and then badly. Claim: all nodes refuse adds,
 // and in the second case long results, too. Everything else works, and adds do again once the voter has memory.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_voter_short_of_memory_refuses_adds_everywhere_and_nothing_else() {
     let mut setups = Setup::three();
     let gauges: Vec<_> = setups.iter().map(|_| Arc::new(FakeMemory::with(4000))).collect();

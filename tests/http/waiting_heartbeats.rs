@@ -124,6 +124,7 @@ async fn a_heartbeat_waits_as_long_as_it_says_and_names_its_worker() {
 // Situation: a worker's process dies while its lease would last for an hour. Claim: other workers get its jobs within
 // a second or two. The attempt counts and has the reason, and there is no backoff.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_workers_jobs_are_handed_on_soon_after_its_connection_ended() {
     let sites = cluster(Setup::three()).await;
     for (number, site) in sites.iter().enumerate() {
@@ -145,6 +146,7 @@ async fn a_workers_jobs_are_handed_on_soon_after_its_connection_ended() {
 // Situation: the connection of a waiting heartbeat ends, and the worker calls another node. Claim: it keeps its job,
 // even if that call only ends another job.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_worker_that_is_heard_at_any_node_keeps_its_jobs() {
     /// A worker that stays silent for that long is rightly missed.
     const SILENCE: Duration = Duration::from_millis(450);

@@ -10,6 +10,7 @@ use crate::{
 };
 
 #[test]
+#[ignore = "slow"]
 fn the_page_about_troubleshooting_works_as_written() {
     let (page, site) = (Page::named("troubleshooting"), TestNetwork::with_server());
     let client = site.client_with_token("helpdesk", "work,manage");

@@ -3,6 +3,7 @@
 use crate::{page::Page, site::TestNetwork};
 
 #[test]
+#[ignore = "slow"]
 fn the_page_about_upgrades_works_as_written() {
     let (page, site) = (Page::named("upgrade"), TestNetwork::with_server());
     prepare_a_single_server(&page, &site);

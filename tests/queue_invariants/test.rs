@@ -41,6 +41,7 @@ fn counterexample(version: u32, invariant: Invariant, seed: u64, steps: &[Step])
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_pair_of_features_keeps_the_invariants() {
     let (mut hits, mut broken) = (BTreeMap::new(), Vec::new());
     for (seed, steps) in histories(rounds()) {
@@ -83,6 +84,7 @@ fn every_pair_of_features_keeps_the_invariants() {
 
 /// Shows that checks 1 to 9 can fail. With `--nocapture`, prints the first violation of each invariant.
 #[test]
+#[ignore = "slow"]
 fn log_version_6_breaks_every_invariant() {
     let mut found: BTreeMap<Invariant, String> = BTreeMap::new();
     let invariants = Invariant::AcknowledgedIsFinal as usize;
@@ -103,6 +105,7 @@ fn log_version_6_breaks_every_invariant() {
 
 /// A scenario has met a feature if that took effect in a history which log version 7 gets wrong.
 #[test]
+#[ignore = "slow"]
 fn every_scenario_keeps_the_invariants_with_every_feature() {
     for scenario in Scenario::ALL {
         let mut unmet: BTreeSet<_> = features::ALL.iter().copied().collect();

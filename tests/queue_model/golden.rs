@@ -414,6 +414,7 @@ fn bytes_of_merged_adds_and_share_limits_are_those_of_version_6() {
 
 /// The first record of each new kind in random histories.
 #[test]
+#[ignore = "slow"]
 fn bytes_of_marks_holds_and_periods_are_those_of_version_7() {
     let has_every_part = |holds: &dyn std::fmt::Debug| {
         let text = format!("{holds:?}");
@@ -560,6 +561,7 @@ version yet (docs/guarantees.md)";
 
 // Voters of two builds stand in one cluster, and go on with each other's logs.
 #[test]
+#[ignore = "slow"]
 fn rules_make_of_a_history_what_each_version_made() {
     assert_eq!(
         made_of_a_history(1, false),

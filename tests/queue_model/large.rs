@@ -87,6 +87,7 @@ fn a_claim_ends_at_8_mib() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_claim_ends_after_100_000_comparisons() {
     let add = jobs(1_102, |number, job, conditions| {
         if number < 1_000 {

@@ -567,6 +567,7 @@ const RULES_OF_CHILDREN: [Rule; 32] = [
 const SEEDS: u64 = 100;
 
 #[test]
+#[ignore = "slow"]
 fn a_rule_that_is_ignored_is_noticed() {
     assert_noticed(
         [
@@ -583,6 +584,7 @@ fn a_rule_that_is_ignored_is_noticed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_ignored_rule_of_child_sets_is_noticed() {
     assert_noticed(RULES_OF_CHILDREN.into());
 }

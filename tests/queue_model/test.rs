@@ -320,6 +320,14 @@ fn same<T: PartialEq + std::fmt::Debug>(what: &str, left: &T, right: &T) -> Resu
 }
 
 #[test]
+fn rules_agree_with_the_model_on_one_seed_per_version() {
+    for version in VERSIONS {
+        run_each(seeds_of(version).take(1), version, true);
+    }
+}
+
+#[test]
+#[ignore = "slow"]
 fn rules_agree_with_the_model_on_a_sample_of_seeds() {
     assert_eq!(VERSIONS.last(), Some(&queue::VERSION));
     let asked = std::env::var(SEEDS_VARIABLE).ok();
@@ -362,7 +370,7 @@ fn rules_agree_with_the_model_over_random_commands_in_version_7() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "nightly"]
 fn rules_agree_with_the_model_over_random_commands_in_the_newest_version() {
     assert_eq!(queue::VERSION, 8, "add a nightly test for the previous version");
     run_in_full(queue::VERSION);

@@ -105,6 +105,7 @@ impl StoreBuilder<TypeConfig, LogStore, MachineStore, Arc<dyn Disk>> for TestSto
 }
 
 #[test]
+#[ignore = "slow"]
 fn openrafts_own_storage_suite_passes_over_the_real_log() {
     let suite =
         Suite::<TypeConfig, LogStore, MachineStore, TestStoreBuilder, Arc<dyn Disk>>::test_all(

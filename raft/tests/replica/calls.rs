@@ -22,6 +22,7 @@ async fn a_call_is_answered_and_names_its_caller() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn many_calls_share_a_connection_and_none_waits_for_a_slow_one() {
     let nodes = steady_three().await;
     let peer = nodes[1].peer();

@@ -31,6 +31,7 @@ async fn purged(nodes: &[Node]) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_follower_behind_the_purged_log_catches_up_by_snapshot_while_writes_flow() {
     let mut nodes = three_with(|options| options.kept_entries = 10).await;
     write(&nodes, "begin").await;

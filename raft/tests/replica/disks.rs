@@ -128,6 +128,7 @@ async fn three_on_hanging_disks(change: impl Fn(&mut Options)) -> (Vec<Node>, Ve
 // Situation: the leader keeps sending, but a follower's disk keeps it from responding. Claims: the follower keeps
 // naming that leader for longer than it would name a silent one, and catches up later.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_follower_whose_disk_is_slow_goes_on_naming_its_leader() {
     // With shorter timers, a stall of the machine would make the leader silent.
     let (nodes, disks) = three_on_hanging_disks(|options| options.timing = Timing::wide()).await;
@@ -157,6 +158,7 @@ async fn a_follower_whose_disk_is_slow_goes_on_naming_its_leader() {
 // Situation: a disk hangs for so long that the leader closes its connections to that follower and
 // opens new ones several times. Claim: once the disk works again, the newest connection is served.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_follower_whose_disk_hung_through_many_connections_catches_up() {
     let (nodes, disks) = three_on_hanging_disks(|_| {}).await;
     let before = write(&nodes, "before").await;

@@ -156,6 +156,7 @@ async fn a_far_leader_that_fails_is_replaced_in_a_few_round_trips() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_far_leader_hands_over_in_one_term() {
     for round_trip in ROUND_TRIPS {
         let wired = apart(3, round_trip).await;

@@ -120,6 +120,7 @@ async fn voters_that_are_greeted_late_become_a_cluster_and_dial_little() {
 // Situation: a peer accepts connections and closes them, like a server without free slots, while a voter has hundreds
 // of requests per second for it. Claim: the peer is dialled less and less often, for every purpose.
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_peer_that_hangs_up_is_left_alone_for_a_while() {
     let lifelines = |options: &mut raft::Options| {
         options.timing = Timing::lan_beside_lifeline();

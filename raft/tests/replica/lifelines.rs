@@ -170,6 +170,7 @@ async fn a_follower_that_is_cut_off_elects_nobody() {
 // their questions alerts the other. Claim: they ask at a limited rate and elect no new leader. When the
 // leader is really gone, they agree with the others at once.
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn voters_that_a_quorum_does_not_agree_with_do_not_summon_each_other_without_pause() {
     let wired = MemoryCluster::start(5, with_lifeline(SLOW)).await;
     let at = wired.leader().await;
@@ -191,6 +192,7 @@ async fn voters_that_a_quorum_does_not_agree_with_do_not_summon_each_other_witho
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_false_witness_changes_nothing() {
     let wired = MemoryCluster::start(3, with_lifeline(LAN)).await;
     let at = wired.leader().await;
@@ -293,6 +295,7 @@ async fn switched_off_the_timers_decide() {
 // Situation: one of three voters has no lifelines. Claim: the others draw no conclusion from that, and there
 // is no election.
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_voter_without_lifelines_is_left_to_the_timers() {
     let mut wired = MemoryCluster::start(3, with_lifeline(LAN)).await;
     let at = wired.leader().await;

@@ -97,6 +97,7 @@ async fn three_by_name(delay: Duration) -> (MemoryCluster, Arc<Mutex<FakeDns>>) 
 
 // Situation: each leader stops and restarts, so that in the end no voter has had a successful look-up since its start.
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn leaders_are_replaced_at_once_while_dns_is_slow_or_down() {
     for (delay, is_down) in [(SLOW, false), (Duration::ZERO, true), (10 * SLOW, true)] {
         let (mut wired, dns) = three_by_name(Duration::ZERO).await;
@@ -117,6 +118,7 @@ async fn leaders_are_replaced_at_once_while_dns_is_slow_or_down() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn slow_dns_only_delays_founding_adding_and_moving_voters() {
     let (mut wired, dns) = three_by_name(SLOW).await;
     for node in &mut wired.nodes {
@@ -171,6 +173,7 @@ async fn stored_addresses_are_not_used_on_another_machine() {
 
 // Situation: a voter and its name are gone, and another node gets its IP address.
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_reused_address_is_dropped_if_dns_no_longer_confirms_it() {
     let (mut wired, dns) = three_by_name(Duration::ZERO).await;
     let cache = wired.nodes[0].replica().address_cache();

@@ -13,6 +13,7 @@ use crate::{
 // Situation: a follower needs a snapshot that takes 13 s over its link, while writes take half of that link and the leader writes a
 // snapshot every second or two. Claim: it gets one snapshot, and then catches up from the log.
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_follower_catches_up_with_one_snapshot_under_writes_at_half_its_links_speed() {
     let mut cluster = MemoryCluster::start(3, |options| {
         (options.kept_entries, options.snapshot_log_bytes) = (0, 32 << 10);

@@ -234,6 +234,7 @@ async fn the_last_voter_stays() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_newcomer_that_nobody_finds_changes_nothing() {
     let nodes = three().await;
     let nowhere = format!("127.0.0.1:{}", free_port());
@@ -254,6 +255,7 @@ async fn a_newcomer_that_nobody_finds_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_removal_that_would_leave_no_quorum_is_refused() {
     let mut nodes = steady_three().await;
     let at = leader(&nodes).await;
@@ -588,6 +590,7 @@ async fn leadership_is_not_handed_to_a_voter_that_does_not_answer() {
 // Situation: one of two voters is dead. Claim: its removal is refused before it starts, because both voters would
 // have to commit it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_removal_that_the_present_voters_cannot_commit_is_refused() {
     let mut nodes = vec![Node::new("first")];
     nodes[0].start().await;

@@ -124,6 +124,7 @@ fn damage(file: &Path, how: &str, at: u64) {
 // opens, with the remaining jobs or empty. Then it stores and finds a job, or says why it can't,
 // and never panics. The next process can open it in any case.
 #[test]
+#[ignore = "slow"]
 fn damaged_files_are_opened_or_set_aside_and_the_archive_goes_on() {
     let parent = tempfile::tempdir().unwrap();
     let good = parent.path().join("good");

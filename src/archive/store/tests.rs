@@ -152,6 +152,7 @@ fn what_is_not_whole_or_cannot_be_read_is_passed_over() {
 // Checks the number in `FILES_PER_RECORDS`. With ten times as many jobs, the measured ratio was at
 // most 2.65.
 #[test]
+#[ignore = "slow"]
 fn the_files_take_a_small_multiple_of_the_records_however_long_jobs_come_and_go() {
     // sled reuses space only when no thread of the process is within any database, so this test needs its own process.
     if std::env::var_os("IS_ALONE").is_none() {

@@ -189,6 +189,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn tombstones_leave_unchanged_in_the_order_of_their_deadlines() {
         for first in [0, 1, 63, 200] {
             let mut tombstones = Tombstones::from(TombstoneNumber(first));

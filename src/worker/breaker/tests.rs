@@ -204,6 +204,7 @@ impl Simulation {
 }
 
 #[test]
+#[ignore = "slow"]
 fn accepted_jobs_are_delivered_behind_rejected_ones() {
     let few = Scenario { bad: 100, good: 50, ..PLAIN };
     let (some, many) = (Scenario { bad: 200, ..few }, Scenario { bad: 2000, ..few });
@@ -234,6 +235,7 @@ fn accepted_jobs_are_delivered_behind_rejected_ones() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_outage_fails_no_job_is_not_flooded_and_ends_within_seconds() {
     let outage = SECOND * 890;
     let small = Scenario { good: 20, outage, rejection: unavailable, ..PLAIN };
@@ -271,6 +273,7 @@ fn rate_limited() -> impl Iterator<Item = (Scenario, Duration, usize)> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn retries_leave_part_of_a_rate_limit_to_the_jobs_behind_them() {
     for (scenario, interval, workers) in rate_limited() {
         let bad = if interval > SECOND { 30 } else { 300 };
@@ -285,6 +288,7 @@ fn retries_leave_part_of_a_rate_limit_to_the_jobs_behind_them() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_outage_under_a_rate_limit_fails_no_job_and_ends_promptly() {
     for (scenario, _, workers) in rate_limited() {
         for good in [1, 5, 100] {

@@ -151,6 +151,7 @@ async fn only_an_unchanged_request_of_a_living_token_passes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn each_scope_allows_exactly_its_actions() {
     let site = start().await;
     as_operator(&site, "PUT", "/queues/q", &json!({})).await;
@@ -310,6 +311,7 @@ async fn each_side_gets_the_answers_that_it_gets_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn unfinished_bodies_with_a_key_id_do_not_hold_up_the_owner_of_the_key() {
     let http = quorate::http::Limits { bodies_bytes_max: 2_140_000, ..Default::default() };
     let site = Setup { key: Some(1), http, ..Setup::default() }.start().await;

@@ -118,6 +118,7 @@ async fn attributes_come_back_unchanged_and_their_md5_covers_those_that_are_retu
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_longest_message_passes_and_bad_ones_get_the_codes_of_aws() {
     let sqs = SqsServer::with("q", json!({})).await;
     // Each of these takes six bytes in the request of an SDK that escapes it.

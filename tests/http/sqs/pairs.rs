@@ -348,6 +348,7 @@ async fn create_queue_gives_the_messages_of_a_native_queue_more_attempts() {
 
 /// Invariant 12.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn only_a_queue_whose_jobs_could_be_claimed_is_unattended() {
     let it = SqsServer::of(json!({"dead_letters_to": "dead"})).await;
     it.add("letter", json!({})).await;

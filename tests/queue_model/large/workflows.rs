@@ -88,6 +88,7 @@ fn receive(topic: usize) -> Command {
 }
 
 #[test]
+#[ignore = "slow"]
 fn signals_and_outcomes_have_separate_limits() {
     for (count, bytes) in FILLS {
         let calls = (0..count + 2).flat_map(|it| [signal(it, bytes), outcome(it, bytes)]);

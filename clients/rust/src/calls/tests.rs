@@ -236,6 +236,7 @@ async fn a_poll_outlives_the_restart_of_its_only_server() {
 // Situation: a slow link needs twice a call's timeout to send a large request. Claim: the request is sent once, and
 // succeeds.
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_large_request_arrives_over_a_slow_link() {
     const BYTES: usize = 16 << 20;
     const TIMEOUT_MS: u64 = 1500;

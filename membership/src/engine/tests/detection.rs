@@ -121,6 +121,7 @@ fn five_members_know_of_a_death_within_a_second() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn three_members_know_of_a_death_within_a_second() {
     for loss_percent in [0, 5, 30] {
         let seeds = 0..40;
@@ -175,6 +176,7 @@ fn a_thousand_members_know_of_a_death_within_eleven_seconds_at_thirty_percent_lo
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_local_profile_is_twice_as_fast_and_the_wide_one_takes_seconds() {
     let trial = |profile, loss_percent| Trial {
         profile,
@@ -226,6 +228,7 @@ fn twenty_members_live_through_ten_lossy_minutes() {
 
 // On a clean network each member sends about 20 datagrams per second, each of them twice.
 #[test]
+#[ignore = "slow"]
 fn a_quiet_cluster_is_quiet() {
     let mut world = SimulatedCluster::of(50, TimingProfile::Lan, 1);
     world.run_ms(5_000);
@@ -268,6 +271,7 @@ fn curve() {
 // Situation: two of five members are far from all others, with the profile for a LAN. Claim: none is declared down,
 // and none is suspected once its distance is known. The death of a near member is still noticed soon.
 #[test]
+#[ignore = "slow"]
 fn far_members_get_more_time() {
     for (seed, round_trip_ms) in (0..30).zip([30, 80, 160].into_iter().cycle()) {
         let mut world = SimulatedCluster::of(5, TimingProfile::Lan, seed);

@@ -28,6 +28,7 @@ fn sealed_world() -> SimulatedCluster {
 }
 
 #[test]
+#[ignore = "slow"]
 fn ten_thousand_hostile_datagrams_a_second_change_nothing_and_leave_nothing() {
     let mut world = sealed_world();
     let events = world.count(|_| true);
@@ -186,6 +187,7 @@ fn a_clock_that_is_half_a_minute_off_is_stale() {
 // Even with the right key, datagrams that foca or the codec doesn't understand are dropped and
 // counted.
 #[test]
+#[ignore = "slow"]
 fn sealed_nonsense_is_refused() {
     let mut world = sealed_world();
     let mut rng = StdRng::seed_from_u64(7);

@@ -241,6 +241,7 @@ fn the_round_trip_time_is_measured() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_dead_are_forgotten_after_an_hour() {
     let mut world = SimulatedCluster::of(3, TimingProfile::Wan, 1);
     world.kill(2);

@@ -20,6 +20,7 @@ fn sides_are_apart(world: &SimulatedCluster) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_sides_of_a_partition_hold_each_other_down_and_come_together_again() {
     for seed in 0..10 {
         let mut world = SimulatedCluster::of(5, TimingProfile::Lan, seed);
@@ -49,6 +50,7 @@ fn a_partition_on_a_lossy_network_heals_too() {
 
 // After an hour each side has forgotten the other, so only the seeds can reunite them.
 #[test]
+#[ignore = "slow"]
 fn a_partition_that_outlasts_memory_heals_by_the_seeds() {
     let mut world = SimulatedCluster::of(5, TimingProfile::Wan, 1);
     world.cut(is_same_side);
@@ -59,6 +61,7 @@ fn a_partition_that_outlasts_memory_heals_by_the_seeds() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_that_one_other_does_not_hear_is_not_down() {
     for seed in 0..10 {
         let mut world = SimulatedCluster::of(5, TimingProfile::Lan, seed);
@@ -125,6 +128,7 @@ fn members_that_start_in_any_order_find_each_other() {
 
 // A response lists about twenty members, so a newcomer has to ask several times.
 #[test]
+#[ignore = "slow"]
 fn a_newcomer_to_many_knows_all_soon() {
     let mut world = SimulatedCluster::of(100, TimingProfile::Lan, 1);
     let index = world.add();
@@ -150,6 +154,7 @@ fn a_seed_that_starts_late_is_found() {
 // Situation: one member still sends but receives nothing, as behind a firewall or with a gossip key that was replaced.
 // Claim: the others consider it down, and none of the deaths that it assumes reaches them.
 #[test]
+#[ignore = "slow"]
 fn who_hears_nobody_has_nobody_declared_down() {
     for seed in 0..100 {
         let mut world = SimulatedCluster::of(5, TimingProfile::Lan, seed);

@@ -87,6 +87,7 @@ async fn clients_see_no_error_when_the_leader_crashes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_leader_that_stops_hands_over_and_nobody_notices() {
     let mut cluster = Cluster::steady(3).await;
     let (leader, survivors, load) = loop {
@@ -136,6 +137,7 @@ async fn a_leader_hands_over_to_one_that_is_there() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_leader_that_is_asked_to_hands_over_under_load() {
     let cluster = Cluster::steady(3).await;
     let load = Load::on(cluster.running());

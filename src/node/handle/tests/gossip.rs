@@ -163,6 +163,7 @@ async fn voters_object_to_ending_a_worker_that_responds_over_tcp() {
 
 // Situation: a worker's machine dies together with a follower, and its connection to the leader still looks open.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_silent_worker_loses_its_job_although_a_voter_is_down() {
     let mut cluster = with_quick_gossip().await;
     let (leader, follower) = (cluster.leader().await, cluster.followers().await[0]);

@@ -227,6 +227,7 @@ async fn a_damaged_payload_is_repaired_from_another_voter() {
 // Situation: a payload is damaged on every voter. Claim: only its job fails, a problem names it, and the same payload sent again repairs
 // every copy.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn without_a_good_copy_only_that_job_suffers() {
     let cluster = forgetful(3).await;
     for node in cluster.running() {

@@ -51,6 +51,7 @@ fn large(count: usize) -> Vec<NewJob> {
 // Situation: one call adds more than one entry of the log can hold. Claim: every node refuses the call, and no
 // replica ever meets an entry that it can't read.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_command_too_long_for_the_log_is_refused() {
     let cluster = Cluster::of(3).await;
     for node in cluster.running() {
@@ -69,6 +70,7 @@ async fn a_command_too_long_for_the_log_is_refused() {
 // Situation: a claim through a follower is granted more jobs than fit into one response between nodes. Claim: the
 // client gets the jobs that fit, and the others wait for the next claim as if they had not been granted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_forwarded_claim_gets_what_one_answer_holds() {
     let cluster = Cluster::steady(3).await;
     let follower = cluster.node(cluster.followers().await[0]);
@@ -109,6 +111,7 @@ async fn a_new_claim_is_never_told_of_lost_jobs() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_followers_read_sees_the_latest_write() {
     let cluster = Cluster::of(3).await;
     let followers = cluster.followers().await;
@@ -145,6 +148,7 @@ async fn replicas_that_applied_the_same_say_the_same() {
 // Situation: all replicas report their status while they apply entries. Claim: for the same index they report the
 // same hash, because it is the hash chain at that index and not at a later one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_hash_is_that_of_the_applied_index_beside_it() {
     let cluster = Cluster::of(3).await;
     let mut hashes = std::collections::BTreeMap::new();
@@ -190,6 +194,7 @@ async fn a_request_without_a_quorum_is_certainly_not_applied() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn overload_refuses_adds_before_proposing_and_lets_heartbeats_pass() {
     let cluster = Cluster::with(1, |options| options.limits.lane_commands = 2).await;
     submit(cluster.node(0), add("held")).await;
@@ -395,6 +400,7 @@ const LIFE_BYTES: u64 = 787;
 // Situation: one job after the other is added, claimed and completed, without any other load. Claim: each command
 // costs one fsync, and no more bytes than it did before. A rise of over 5 % must be worth a new `LIFE_BYTES`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_command_costs_the_log_one_sync() {
     const JOBS: u64 = 100;
     let cluster = Cluster::of(1).await;

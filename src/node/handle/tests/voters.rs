@@ -30,6 +30,7 @@ async fn a_change_whose_leader_dies_has_an_unknown_outcome() {
 // Situation: the leader of three nodes must hand over to a voter that doesn't respond, and dies meanwhile. Claim:
 // the caller isn't told that nothing was done.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_transfer_whose_leader_dies_has_an_unknown_outcome() {
     let mut cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;

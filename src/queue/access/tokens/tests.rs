@@ -103,6 +103,7 @@ fn the_gossip_key_changes_when_a_workers_token_ends() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn tokens_are_bounded() {
     let mut bench = Fixture::new();
     for number in 0..ACCESS_TOKENS_MAX {

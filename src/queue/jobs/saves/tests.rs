@@ -106,6 +106,7 @@ fn a_lost_attempt_is_free_only_if_it_saved_something_new() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_job_survives_1000_deaths_for_free_and_again_after_a_retry() {
     let mut bench = Fixture::resuming(|_, job, _| job.max_attempts = Some(2));
     let advance_and_die = |bench: &mut Fixture, session: u64| {

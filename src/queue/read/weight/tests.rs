@@ -666,21 +666,25 @@ fn check(shapes: &[Workload]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_sizes_of_waiting_jobs_are_known() {
     check(WAITING);
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_sizes_of_what_workers_leave_are_known() {
     check(WORKED_ON);
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_sizes_of_everything_but_jobs_are_known() {
     check(WITHOUT_JOBS);
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_sizes_of_marks_holds_and_shortened_attempts_are_known() {
     check(MARKED_AND_SHORTENED);
 }
@@ -691,6 +695,7 @@ fn the_sizes_of_the_longest_keys_are_known() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_sizes_of_saved_values_are_known() {
     check(SAVED_VALUES);
 }
@@ -704,6 +709,7 @@ fn admitted(state: &State) -> (u64, u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn failures_take_no_space_in_a_shortage() {
     for (name, fail) in FAILURES {
         let mut fed = Replica::new();

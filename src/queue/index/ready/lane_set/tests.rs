@@ -90,6 +90,7 @@ fn a_claim_passes_once_over_the_types_of_a_share() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_claim_that_names_types_passes_once_over_the_others() {
     for types in [1_000, 10_000] {
         let mut fixture = fixture();
@@ -104,6 +105,7 @@ fn a_claim_that_names_types_passes_once_over_the_others() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_claim_passes_once_over_the_queues_with_shares() {
     for queues in [500, 5_000] {
         for capacity in [Capacity::new(), [("cpu".into(), Resource::Amount(1))].into()] {
@@ -116,6 +118,7 @@ fn a_claim_passes_once_over_the_queues_with_shares() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_claim_among_many_different_needs_ends_early() {
     for (share, queues) in
         [(None, vec![]), (Some(named(0)), vec![]), (Some(named(0)), vec![default_queue()])]

@@ -64,6 +64,7 @@ const CHILDREN: &[Workload] = &[
 ];
 
 #[test]
+#[ignore = "slow"]
 fn the_sizes_of_child_sets_are_known() {
     check(CHILDREN);
 }

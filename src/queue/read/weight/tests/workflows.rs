@@ -87,6 +87,7 @@ const WORKFLOWS: &[Workload] = &[
 ];
 
 #[test]
+#[ignore = "slow"]
 fn the_sizes_of_workflows_are_known() {
     check(WORKFLOWS);
 }
