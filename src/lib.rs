@@ -24,6 +24,6 @@ pub use wire;
 #[cfg(not(any(debug_assertions, fuzzing)))]
 const _: () = assert!(
     !raft::HAS_FAULTS,
-    "this build would contain test features. Build the server with `cargo build --release -p quorate`. \
-     For optimized tests, set CARGO_PROFILE_RELEASE_DEBUG_ASSERTIONS=true"
+    "this build would contain test features. Use `cargo build --release -p quorate` or `cargo run --release -p quorate`. \
+     For optimized tests, use `cargo test --release --config profile.release.debug-assertions=true`"
 );

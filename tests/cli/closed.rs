@@ -257,7 +257,6 @@ fn the_requests_of_an_import_share_a_rate_limit_without_timing_out() {
 }
 
 #[test]
-#[ignore = "slow"]
 fn messages_about_a_closed_server_show_https() {
     let (user, closed) = ClosedServer::start();
     let server = closed.server.as_ref().unwrap();

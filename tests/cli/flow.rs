@@ -38,7 +38,6 @@ fn why(user: &User, id: &str) -> String {
 }
 
 #[test]
-#[ignore = "slow"]
 fn unique_jobs_are_merged() {
     let (user, server) = with_server(User::new());
     each_mode_merges_as_the_manual_says(&user);

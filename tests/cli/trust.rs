@@ -69,7 +69,6 @@ fn the_cas_of_the_system_count_by_default_and_by_name() {
 }
 
 #[test]
-#[ignore = "slow"]
 fn a_wrong_ca_file_is_named() {
     let mut user = User::new();
     user.set("QUEUE_ADDR", "https://127.0.0.1:9");

@@ -24,7 +24,6 @@ const CLUSTER: &str = "curl -s http://localhost:8770/status";
 // Situation: a node with no settings but its directory listens on 8770. Claim: the seed's commands do what the
 // seed says of them.
 #[test]
-#[ignore = "slow"]
 fn the_seed_commands_run_unchanged_on_port_8770() {
     let _ports = lock_default_ports();
     let directory = tempfile::tempdir().expect("a temporary directory");

@@ -260,7 +260,6 @@ fn a_removed_voter_that_is_started_again_disturbs_nobody_and_says_so() {
 
 // Situation: a follower is told to lead. Claim: the leader hands over to it, and everybody says why.
 #[test]
-#[ignore = "slow"]
 fn a_voter_that_is_told_to_start_leads() {
     let cluster = Cluster::steady();
     let wanted = (cluster.leader() + 1) % 3;

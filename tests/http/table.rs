@@ -51,7 +51,7 @@ fn row(code: Code) -> Coverage {
 
 /// The source of that test.
 fn body(name: &str) -> Option<&'static str> {
-    let head = format!("#[tokio::test(flavor = \"multi_thread\")]\nasync fn {name}() {{");
+    let head = format!("]\nasync fn {name}() {{");
     let from_head = |source: &&'static str| source.find(&head).map(|at| &source[at..]);
     let rest = SOURCES.iter().find_map(from_head)?;
     rest.find("\n}\n").map(|end| &rest[..end])

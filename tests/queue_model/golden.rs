@@ -561,46 +561,22 @@ version yet (docs/guarantees.md)";
 
 // Voters of two builds stand in one cluster, and go on with each other's logs.
 #[test]
+fn newest_version_keeps_its_rules() {
+    assert_eq!((queue::VERSION, queue::SNAPSHOT_VERSION), (8, 12), "add the new version's history");
+    assert_eq!(made_of_a_history(8, true), (156_956, 339_237_545_074_826_044), "{CHANGED}");
+}
+
+#[test]
 #[ignore = "slow"]
-fn rules_make_of_a_history_what_each_version_made() {
-    assert_eq!(
-        made_of_a_history(1, false),
-        (79_918, 3_488_319_532_108_049_062),
-        "version 1: {CHANGED}"
-    );
-    assert_eq!(
-        made_of_a_history(4, false),
-        (96_375, 13_420_298_280_082_992_930),
-        "version 4: {CHANGED}"
-    );
-    assert_eq!(
-        made_of_a_history(5, false),
-        (96_847, 7_114_884_328_535_329_269),
-        "version 5: {CHANGED}"
-    );
-    assert_eq!(
-        made_of_a_history(5, true),
-        (103_349, 15_075_996_697_241_316_026),
-        "version 5 with access tokens: {CHANGED}"
-    );
-    assert_eq!(
-        made_of_a_history(6, true),
-        (129_666, 12_358_069_260_781_328_024),
-        "version 6: {CHANGED}"
-    );
-    assert_eq!(
-        made_of_a_history(7, true),
-        (132_359, 3_489_496_879_461_647_986),
-        "version 7: {CHANGED}"
-    );
-    assert_eq!(
-        made_of_a_history(8, true),
-        (156_956, 339_237_545_074_826_044),
-        "version 8: {CHANGED}"
-    );
-    assert_eq!(
-        (queue::VERSION, queue::SNAPSHOT_VERSION),
-        (8, 12),
-        "a new version has its history here"
-    );
+fn older_versions_keep_their_rules() {
+    for (version, has_tokens, made) in [
+        (1, false, (79_918, 3_488_319_532_108_049_062)),
+        (4, false, (96_375, 13_420_298_280_082_992_930)),
+        (5, false, (96_847, 7_114_884_328_535_329_269)),
+        (5, true, (103_349, 15_075_996_697_241_316_026)),
+        (6, true, (129_666, 12_358_069_260_781_328_024)),
+        (7, true, (132_359, 3_489_496_879_461_647_986)),
+    ] {
+        assert_eq!(made_of_a_history(version, has_tokens), made, "version {version}: {CHANGED}");
+    }
 }

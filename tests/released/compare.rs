@@ -7,8 +7,12 @@ use serde_json::{Value, json};
 /// Fields of which only the type is compared; a leading `*` stands for any beginning.
 pub(crate) type Varying = [&'static str];
 
+/// The header that differs in every new or restored cluster.
+pub(crate) const CLUSTER_ID: &str = "x-queue-cluster";
+
 /// What differs between two servers that were told the same.
 pub(crate) const BETWEEN_SERVERS: &Varying = &[
+    CLUSTER_ID,
     // Times.
     "*at_ms",
     "*_ago",

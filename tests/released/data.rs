@@ -5,7 +5,7 @@ use std::{path::Path, process::Command, thread};
 
 use crate::{
     clocks::set_wall_clock,
-    compare::{AFTER_A_RESTART, BETWEEN_SERVERS},
+    compare::{AFTER_A_RESTART, BETWEEN_SERVERS, CLUSTER_ID},
     harness::{Server, TIMEOUT, User, two_ports, until},
     programs::built,
     release::Release,
@@ -74,7 +74,8 @@ fn opened(release: &Release, stored: &str, queue: &Path) -> Vec<String> {
     // First come reads. What is done after them has times and tokens of its own.
     let reads = steps.iter().take_while(|step| step.is_read()).count();
     let (reads, further) = steps.split_at(reads);
-    let mut found = compare(&user, server.port, reads, AFTER_A_RESTART);
+    let varying = [AFTER_A_RESTART, (stored == "backup").then_some(CLUSTER_ID).as_slice()].concat();
+    let mut found = compare(&user, server.port, reads, &varying);
     found.extend(compare(&user, server.port, further, BETWEEN_SERVERS));
     found
 }

@@ -231,8 +231,7 @@ impl Step {
         if self.code == is.code {
             for (name, was) in &self.headers {
                 match is.headers.get(name) {
-                    // Each new cluster has another id.
-                    Some(_) if name == "x-queue-cluster" => {}
+                    Some(is) if varying.contains(&name.as_str()) && is.len() == was.len() => {}
                     Some(is) if compare::is_same_text(was, is) => {}
                     Some(is) => found.push(format!("the header `{name}` was {was} and is {is}")),
                     None => found.push(format!("the header `{name}` is missing")),

@@ -157,8 +157,8 @@ fn the_files_take_a_small_multiple_of_the_records_however_long_jobs_come_and_go(
     // sled reuses space only when no thread of the process is within any database, so this test needs its own process.
     if std::env::var_os("IS_ALONE").is_none() {
         let mut alone = std::process::Command::new(std::env::current_exe().unwrap());
-        let ran = alone.arg("the_files_take_a_small_multiple").env("IS_ALONE", "1").output();
-        let said = String::from_utf8(ran.unwrap().stdout).unwrap();
+        alone.args(["--include-ignored", "the_files_take_a_small_multiple"]).env("IS_ALONE", "1");
+        let said = String::from_utf8(alone.output().unwrap().stdout).unwrap();
         return assert!(said.contains("ok. 1 passed"), "{said}");
     }
     for (payload_bytes, block_jobs, jobs_max) in [(3_000, 1, 3_000), (300, 500, 20_000)] {
