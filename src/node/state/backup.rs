@@ -73,6 +73,8 @@ impl Backup {
     ) -> Self {
         let (backup, writer) = Self::channel(image.header().rev);
         runtime.spawn_blocking(move || {
+            // The stream ends after the slot is free, so that its client can begin the next backup at once.
+            let stream = writer.pieces.clone();
             match payloads.flush() {
                 Ok(()) => {
                     let stored = payloads.reader();
@@ -81,7 +83,7 @@ impl Backup {
                 }
                 Err(error) => writer.fail(error),
             }
-            drop(slot);
+            drop((slot, stream));
         });
         backup
     }

@@ -95,6 +95,17 @@ async fn a_search_finds_text_in_long_payloads() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_can_follow_another_at_once() {
+    let cluster = Cluster::of(1).await;
+    add_jobs(&cluster).await;
+    for _ in 0..100 {
+        let backup = cluster.node(0).backup(Consistency::Stale, HOLD, DamagedPayloads::Refuse);
+        let mut backup = backup.await.unwrap();
+        while future::poll_fn(|context| backup.poll_piece(context)).await.is_some() {}
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_has_the_payloads() {
     let mut cluster = Cluster::of(1).await;
     add_jobs(&cluster).await;
