@@ -341,37 +341,12 @@ fn rules_agree_with_the_model_on_a_sample_of_seeds() {
 
 #[test]
 #[ignore = "nightly"]
-fn rules_agree_with_the_model_over_random_commands_in_version_1() {
-    run_in_full(1);
-}
-
-#[test]
-#[ignore = "nightly"]
-fn rules_agree_with_the_model_over_random_commands_in_version_4() {
-    run_in_full(4);
-}
-
-#[test]
-#[ignore = "nightly"]
-fn rules_agree_with_the_model_over_random_commands_in_version_5() {
-    run_in_full(5);
-}
-
-#[test]
-#[ignore = "nightly"]
-fn rules_agree_with_the_model_over_random_commands_in_version_6() {
-    run_in_full(6);
-}
-
-#[test]
-#[ignore = "nightly"]
-fn rules_agree_with_the_model_over_random_commands_in_version_7() {
-    run_in_full(7);
+fn rules_agree_with_the_model_over_random_commands_in_older_versions() {
+    VERSIONS.into_iter().filter(|version| *version < queue::VERSION).for_each(run_in_full);
 }
 
 #[test]
 #[ignore = "nightly"]
 fn rules_agree_with_the_model_over_random_commands_in_the_newest_version() {
-    assert_eq!(queue::VERSION, 8, "add a nightly test for the previous version");
     run_in_full(queue::VERSION);
 }

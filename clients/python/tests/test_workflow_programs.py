@@ -87,11 +87,11 @@ def test_a_subscription_survives_an_error_in_each_month():
     assert effects(job) == [f"{job.id}/{month}/charge" for month in range(24)]
 
 
-def test_a_chat_replies_to_5000_messages_in_order():
-    job, numbers = programs.chat.add(), range(1, 5001)
+def test_a_chat_replies_to_all_messages_in_order():
+    job, numbers = programs.chat.add(), range(1, 5001 if IS_CHAOS else 1001)
     with quorate.Client(timeout=TIMEOUT) as sender:  # A send waits while the mailbox is full, or the cluster has no leader.
         for number in numbers:
             sender.send(job.id, "say", number)
         sender.send(job.id, "leave")
-    assert job.result(TIMEOUT) == 5000
+    assert job.result(TIMEOUT) == len(numbers)
     assert effects(job) == [f"{it}: {it}" for it in numbers]

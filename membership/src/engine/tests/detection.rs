@@ -164,7 +164,7 @@ fn a_thousand_members_know_of_a_death_within_eleven_seconds() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "nightly"]
 fn a_thousand_members_know_of_a_death_within_eleven_seconds_at_five_percent_loss() {
     a_thousand_members(5);
 }
