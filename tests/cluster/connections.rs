@@ -186,12 +186,12 @@ fn keep_jobs_while(cluster: &Cluster, name: &str, addresses: &[String], happens:
         happens();
         let so_far = responses.iter().map(|it| it.load(Ordering::Relaxed)).max().unwrap_or(0);
         hold(so_far + ANSWERS);
+        // Before the workers stop: after that, a late check may rightly find them gone.
+        for job in names.iter().map(|name| job(cluster, name)) {
+            assert_eq!((&job["attempt"], &job["state"]), (&json!(1), &json!("running")), "{job}");
+        }
         is_over.store(true, Ordering::Relaxed);
     });
-    for name in &names {
-        let job = job(cluster, name);
-        assert_eq!((&job["attempt"], &job["state"]), (&json!(1), &json!("running")), "{job}");
-    }
 }
 
 #[test]
