@@ -18,13 +18,14 @@ use crate::{
 };
 
 /// Fields that differ at each read, such as remaining times, and counts of jobs that time changes.
-const VOLATILE_FIELDS: [&str; 9] = [
+const VOLATILE_FIELDS: [&str; 10] = [
     "lease_expires_in_ms",
     "ready_in_ms",
     "oldest_pending_ms",
     "last_seen_at_ms",
     "last_seen_ms_ago",
     "by_status",
+    "demand",
     "leased",
     "held",
     "rev",
