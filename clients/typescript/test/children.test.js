@@ -2,25 +2,18 @@
 
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
-import { after, before, describe, test } from "node:test";
+import { describe, test } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
 
-import { ApiError, App, ChildFailed, Client, JobEnded, OutcomeUnknown, Refuse, StepFailed, WaitTimedOut, Worker } from "quorate";
+import { ApiError, App, ChildFailed, JobEnded, OutcomeUnknown, Refuse, StepFailed, WaitTimedOut, Worker } from "quorate";
 
-import { startClosedServer, until } from "./server.js";
+import { until } from "./server.js";
+import { client, server, shareServer } from "./shared.js";
 
 const [WORKFLOW, SOON] = [{ workflow: true }, { timeoutMs: 30_000 }];
 const full = (code) => new ApiError({ error: "There is no space.", code, retryable: true });
 
-let [server, client] = [];
-before(async () => {
-  server = await startClosedServer();
-  client = new Client();
-});
-after(async () => {
-  await client.close();
-  await server.stop();
-});
+shareServer();
 
 const raise = (error) => { throw error; };
 const range = (length) => Array.from({ length }, (_, index) => index);

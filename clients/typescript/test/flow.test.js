@@ -3,25 +3,18 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
-import { after, before, test } from "node:test";
+import { test } from "node:test";
 
 import { App, Claimed, Client, Retry, Worker } from "quorate";
 
-import { listen, startClosedServer, stopWorkers, until } from "./server.js";
+import { listen, stopWorkers, until } from "./server.js";
+import { client, server, shareServer } from "./shared.js";
 
 const HOUR = 3_600_000;
 const OLD_LOG = { error: "It requires version 6 of the log.", code: "wrong_state", details: { log_version: 5 } };
 const OLD_SERVER = { error: "It is not a field of this call.", code: "invalid_argument", details: { field: "pause_share_ms" } };
 
-let [server, client] = [];
-before(async () => {
-  server = await startClosedServer();
-  client = new Client();
-});
-after(async () => {
-  await client.close();
-  await server.stop();
-});
+shareServer();
 
 const keyOf = async ({ id }) => (await client.get(id)).tags.unique;
 const reasonsOf = async ({ id }) => (await client.get(id)).attempts.map(({ reason }) => reason);

@@ -2,24 +2,15 @@
 
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
-import { after, before, test } from "node:test";
+import { test } from "node:test";
 
 import { App, Client } from "quorate";
 
 import { startProgram } from "./program.js";
-import { startClosedServer, until } from "./server.js";
+import { until } from "./server.js";
+import { client, server, shareServer } from "./shared.js";
 
-let [server, client] = [];
-
-before(async () => {
-  server = await startClosedServer();
-  client = new Client({ addresses: server.url });
-});
-
-after(async () => {
-  await client.close();
-  await server.stop();
-});
+shareServer(() => ({ addresses: server.url }));
 
 const start = (t, text) => startProgram(t, `const { App, Client } = require("quorate"); ${text}`, { QUEUE_ADDR: server.url });
 

@@ -2,23 +2,13 @@
 
 import assert from "node:assert/strict";
 import { createServer } from "node:http";
-import { after, before, test } from "node:test";
+import { test } from "node:test";
 
 import { ApiError, Client, Worker } from "quorate";
 
-import { startClosedServer } from "./server.js";
+import { client, server, shareServer } from "./shared.js";
 
-let [server, client] = [];
-
-before(async () => {
-  server = await startClosedServer();
-  client = new Client({ addresses: server.url, patienceMs: 20_000 });
-});
-
-after(async () => {
-  await client.close();
-  await server.stop();
-});
+shareServer(() => ({ addresses: server.url, patienceMs: 20_000 }));
 
 /** Adds a job for each error, and fails it with that. */
 async function failed(queue, errors) {

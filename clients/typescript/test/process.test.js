@@ -3,24 +3,15 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { after, before, test } from "node:test";
+import { test } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
 
 import { Client } from "quorate";
 
-import { startClosedServer, until } from "./server.js";
+import { until } from "./server.js";
+import { client, server, shareServer } from "./shared.js";
 
-let [server, client] = [];
-
-before(async () => {
-  server = await startClosedServer();
-  client = new Client({ addresses: server.url, patienceMs: 20_000 });
-});
-
-after(async () => {
-  await client.close();
-  await server.stop();
-});
+shareServer(() => ({ addresses: server.url, patienceMs: 20_000 }));
 
 /** Starts a program, which has `pause`, and waits until it has said `ready`. */
 async function start(text) {

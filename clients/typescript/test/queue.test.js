@@ -1,23 +1,14 @@
 // The client against a real server.
 
 import assert from "node:assert/strict";
-import { after, before, test } from "node:test";
+import { test } from "node:test";
 
 import { ApiError, Client, JobEnded, Refuse, Retry, Worker } from "quorate";
 
-import { startClosedServer, startHeartbeater, until } from "./server.js";
+import { startHeartbeater, until } from "./server.js";
+import { client, server, shareServer } from "./shared.js";
 
-let [server, client] = [];
-
-before(async () => {
-  server = await startClosedServer();
-  client = new Client({ addresses: server.url, patienceMs: 20_000 });
-});
-
-after(async () => {
-  await client.close();
-  await server.stop();
-});
+shareServer(() => ({ addresses: server.url, patienceMs: 20_000 }));
 
 /** A list that no server reads: 128 levels are too many. */
 const nested = (depth) => (depth === 0 ? [] : [nested(depth - 1)]);

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
-import { after, before, test } from "node:test";
+import { test } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
 
 import { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from "@opentelemetry/sdk-trace-node";
@@ -12,21 +12,14 @@ import { ApiError, App, Claimed, Client, OutcomeUnknown, Refuse, Suspended, Unre
 import { instrument } from "quorate/otel";
 
 import { startProgram } from "./program.js";
-import { listen, startClosedServer, startHeartbeater, until } from "./server.js";
+import { listen, startHeartbeater, until } from "./server.js";
+import { client, server, shareServer } from "./shared.js";
 import { watched } from "./watched.js";
 
 const FULL = { error: "Memory is short.", code: "memory_full", retryable: true };
 const IN_TIME = { timeoutMs: 30_000 };
 
-let [server, client] = [];
-before(async () => {
-  server = await startClosedServer();
-  client = new Client();
-});
-after(async () => {
-  await client.close();
-  await server.stop();
-});
+shareServer();
 
 const never = () => assert.fail("this step must not run");
 const waits = (id, name) => until(`${id} waits for ${name}`, async () => (await client.get(id)).waitingFor === name);

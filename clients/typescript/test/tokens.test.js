@@ -5,25 +5,16 @@ import { execFile } from "node:child_process";
 import { readFileSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { join } from "node:path";
-import { after, before, test } from "node:test";
+import { test } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
 import { inspect } from "node:util";
 
 import { App, Client, Worker } from "quorate";
 
-import { listen, startClosedServer, startHeartbeater, until, withEnvironment } from "./server.js";
+import { listen, startHeartbeater, until, withEnvironment } from "./server.js";
+import { client, server, shareServer } from "./shared.js";
 
-let [server, client] = [];
-
-before(async () => {
-  server = await startClosedServer();
-  client = new Client({ patienceMs: 20_000 });
-});
-
-after(async () => {
-  await client.close();
-  await server.stop();
-});
+shareServer(() => ({ patienceMs: 20_000 }));
 
 const fromFile = (file) => ({ QUEUE_ACCESS_TOKEN: "", QUEUE_ACCESS_TOKEN_FILE: file });
 const clientOf = (file) => withEnvironment(fromFile(file), () => new Client({ patienceMs: 20_000 }));

@@ -2,27 +2,20 @@
 
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
-import { after, before, test } from "node:test";
+import { test } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
 
-import { ApiError, App, Client, OutcomeUnknown, Refuse, Retry, StepFailed, WaitTimedOut } from "quorate";
+import { ApiError, App, OutcomeUnknown, Refuse, Retry, StepFailed, WaitTimedOut } from "quorate";
 
 import { startProgram } from "./program.js";
-import { startClosedServer, until } from "./server.js";
+import { until } from "./server.js";
+import { client, server, shareServer } from "./shared.js";
 import { watched } from "./watched.js";
 
 const FULL = { error: "Memory is short.", code: "memory_full", retryable: true };
 const [WORKFLOW, ONCE, HOUR] = [{ workflow: true }, { maxAttempts: 1 }, 3_600_000];
 
-let [server, client] = [];
-before(async () => {
-  server = await startClosedServer();
-  client = new Client();
-});
-after(async () => {
-  await client.close();
-  await server.stop();
-});
+shareServer();
 
 const raise = (error) => { throw error; };
 const down = () => raise(new RangeError("down"));
