@@ -21,7 +21,7 @@ use crate::{
     cli::{
         base::{Exit, Failure},
         output::report::print_stderr,
-        server::{SystemInterfaces, logging},
+        server::{SystemInterfaces, allocator, logging},
         session::{Session, style},
         work::resume::stop::{is_in_workflow, stop_workflow},
     },
@@ -39,6 +39,10 @@ pub fn main() -> ExitCode {
 /// Does the same with another disk and other clocks beneath `serve`, for fault injection.
 pub fn main_over(platform: SystemInterfaces) -> ExitCode {
     let arguments: Vec<OsString> = std::env::args_os().collect();
+    if arguments.get(1).is_some_and(|command| command == "serve") {
+        // Parsing the arguments would touch 4 MiB of huge pages.
+        allocator::stop_huge_pages();
+    }
     let environment = ProcessEnvironment::of_this_process();
     let mut is_json = asks_for_json(&arguments);
     let is_workflow_call = || is_in_workflow(&environment) && may_be_script_command(&arguments);

@@ -2,7 +2,11 @@
 //! but a server with little memory can't afford them: its threads each touch a few huge pages, and Linux then hands out all of their
 //! 2 MiB.
 
-use std::{env, sync::Arc, time::Duration};
+use std::{
+    env,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use mimalloc::sys::mi_option_purge_delay;
 
@@ -27,7 +31,7 @@ pub(crate) fn fit(platform: &SystemInterfaces) -> impl Future<Output = ()> + use
         mimalloc::option_set(mi_option_purge_delay, 0);
     }
     let (were_on, memory): (_, Arc<dyn MemoryMeter>) =
-        (switch(false), Arc::clone(&platform.memory));
+        (stop_huge_pages(), Arc::clone(&platform.memory));
     async move {
         if !were_on || !is_roomy {
             return;
@@ -37,6 +41,12 @@ pub(crate) fn fit(platform: &SystemInterfaces) -> impl Future<Output = ()> + use
         }
         switch(true);
     }
+}
+
+/// Turns huge pages off, and returns whether the process began with them.
+pub(crate) fn stop_huge_pages() -> bool {
+    static WERE_ON: OnceLock<bool> = OnceLock::new();
+    *WERE_ON.get_or_init(|| switch(false))
 }
 
 /// Returns whether that has changed anything.
