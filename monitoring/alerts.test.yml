@@ -60,6 +60,7 @@ tests:
       - {series: 'queue_troubles{job="quorate", instance="n1", code="stalled"}', values: 1x20}
       - {series: 'queue_troubles{job="quorate", instance="n1", code="payload_damaged"}', values: 1x20}
       - {series: 'queue_troubles{job="quorate", instance="n1", code="connections_full"}', values: 1x20}
+      - {series: 'queue_troubles{job="quorate", instance="n1", code="overloaded"}', values: 1x20}
       - {series: 'queue_troubles{job="quorate", instance="n2", code="stalled"}', values: 1x20}
       - {series: 'queue_troubles{job="quorate", instance="n3", code="no_cluster"}', values: 1x20}
     promql_expr_test:
@@ -77,6 +78,7 @@ tests:
           - {labels: '{alertname="QuorateStalled", severity="critical"}', value: 1}
           - {labels: '{alertname="QuoratePayloadDamaged", severity="critical"}', value: 1}
           - {labels: '{alertname="QuorateConnectionsFull", severity="critical"}', value: 1}
+          - {labels: '{alertname="QuorateOverloaded", severity="warning"}', value: 1}
           - {labels: '{alertname="QuorateServerUnavailable", severity="critical"}', value: 1}
   - name: a lasting problem without a rule of its own fires the catch-all
     interval: 1m

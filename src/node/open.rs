@@ -128,7 +128,7 @@ impl Node {
             sessions: Arc::new(WorkerSessions::new(clock(), replica(), gossip.clone())),
             lagging: LaggingVoterDetector::new(replica(), Arc::clone(&health), gossip.clone()),
             upgrade: Arc::new(UpgradeTracker::new(&shared, options.hold_upgrade)),
-            suspect_workers: Arc::new(SuspectWorkers::new(&shared, claims.workers())),
+            suspect_workers: SuspectWorkers::new(&shared, claims.workers(), gossip.clone()),
             voter_changes: VoterChanger::new(&shared, &routing, &hand_over),
             joins: JoinHandler::new(&shared, &routing, &health, &requests),
             founders,

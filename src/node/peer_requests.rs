@@ -8,6 +8,7 @@ use raft::{JoinRequest, JoinResponse, Peer, PeerId, net::BoxFuture};
 use super::{
     CallerId,
     claim::ResponseByteBudget,
+    holders::Hearing,
     parts::Node,
     peers::{
         AttemptError, CommandBatch, ForwardedClaimWithCapacity, QuorumContact, Request,
@@ -74,6 +75,12 @@ async fn respond(node: &Node, from: PeerId, request: Request, remaining: Duratio
         }
         Request::HearingOf { workers } => {
             Response::Hearing(node.suspect_workers.liveness_of(&workers))
+        }
+        Request::HearingAndLoad { workers } => {
+            match node.suspect_workers.hearing_of(&workers).await {
+                Hearing { report, is_unsure: true } => Response::BusyHearing(report),
+                Hearing { report, .. } => Response::Hearing(report),
+            }
         }
         Request::SlowDisk { sync_ms } => {
             node.health.note_slow_disk(from, sync_ms);

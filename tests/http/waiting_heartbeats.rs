@@ -143,6 +143,21 @@ async fn a_workers_jobs_are_handed_on_soon_after_its_connection_ended() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_silent_workers_job_moves_only_when_every_server_is_calm() {
+    let sites = cluster(Setup::three()).await;
+    let held = claimed(&sites[0], "a").await;
+    let mut waiting = attend(&sites[0], &[&held]).await;
+    until_it_waits(&sites[0], &mut waiting, &held).await;
+    let busy_at = Instant::now();
+    sites[1].handle.note_busy();
+    drop(waiting);
+    let next = sites[0].call("/work/claim", json!({"node_id": "w2", "wait_ms": WAIT_MS})).await;
+    assert_eq!(next["work"]["attempt"], 2, "{next}");
+    assert!(busy_at.elapsed() >= Duration::from_secs(3));
+}
+
 // Situation: the connection of a waiting heartbeat ends, and the worker calls another node. Claim: it keeps its job,
 // even if that call only ends another job.
 #[tokio::test(flavor = "multi_thread")]

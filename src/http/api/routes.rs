@@ -172,6 +172,7 @@ pub(super) fn table() -> Vec<(&'static str, Vec<Route>)> {
 fn jobs() -> Vec<Route> {
     vec![
         Route::new(Method::POST, "/work/add", ADD, jobs::add)
+            .takes_turns()
             .fails(ADDS)
             .with_summary("Adds a job. The status is 201, or 200 if the job already existed or the add was merged.")
             .takes::<AddRequest>()
@@ -179,6 +180,7 @@ fn jobs() -> Vec<Route> {
             .returns::<AddResponse>()
             .with_statuses(&[201, 200]),
         Route::new(Method::POST, "/work/add_batch", ADD, jobs::add_batch)
+            .takes_turns()
             .fails(ADDS)
             .with_summary("Adds up to 1000 jobs: all or none, or each independently.")
             .takes::<AddBatchRequest>()

@@ -7,11 +7,11 @@ use std::{
 };
 
 use bytes::Bytes;
-use http_body_util::BodyExt;
+use http_body_util::{BodyExt, Limited};
 use hyper::{
     HeaderMap, Request, StatusCode, Version,
     body::{Body as _, Frame, Incoming},
-    header::CONTENT_LENGTH,
+    header::{CONTENT_LENGTH, EXPECT},
 };
 use tokio::{
     runtime,
@@ -30,6 +30,9 @@ use crate::{
 
 /// A body of this size needs no budget, so heartbeats and completions always get through. A request's head may be as large.
 const SMALL_BYTES_MAX: usize = 16 << 10;
+/// The largest body that is discarded to keep its connection, and how long that may take. It costs less than a TLS handshake.
+const DISCARD_BYTES_MAX: usize = 320 << 10;
+const DISCARD_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The body of a request. Over HTTP/2, the rest of a body that nobody reads is discarded as it arrives. Otherwise its stream would
 /// be reset, its further frames would count as errors, and some refused calls would end all calls of the connection.
@@ -59,6 +62,21 @@ impl RequestBody {
         let body = read(request.headers(), None, body, server, CallerId::UNVERIFIED).await?;
         request.body_mut().ahead = Some(body.clone());
         Ok(body)
+    }
+
+    /// Discards the body of a refused request if that is cheap. Returns whether it has reached the body's end.
+    pub(crate) async fn discard(request: &mut Request<Self>) -> bool {
+        let is_asking = request.headers().contains_key(EXPECT);
+        let Some(body) = request.body_mut().incoming.as_mut().filter(|it| !it.is_end_stream())
+        else {
+            return true;
+        };
+        if is_asking || body.size_hint().lower() > DISCARD_BYTES_MAX as u64 {
+            return false;
+        }
+        let rest = Limited::new(body, DISCARD_BYTES_MAX)
+            .map_frame(|frame| frame.map_data(|_| Bytes::new()));
+        matches!(timeout(DISCARD_TIMEOUT, rest.collect()).await, Ok(Ok(_)))
     }
 }
 

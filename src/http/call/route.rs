@@ -37,6 +37,8 @@ pub(crate) struct Route {
     pub(crate) is_request_required: bool,
     /// Whether the header `Idempotency-Key` makes the call safe to retry.
     pub(crate) takes_idempotency_key: bool,
+    /// Whether its calls wait while others need the CPU.
+    pub(crate) takes_turns: bool,
     pub(crate) answer: ResponseContent,
     /// The possible statuses of a successful response.
     pub(crate) statuses: &'static [u16],
@@ -110,6 +112,7 @@ impl Route {
             request: None,
             is_request_required: false,
             takes_idempotency_key: false,
+            takes_turns: false,
             answer: ResponseContent::Other("application/json"),
             statuses: &[200],
             errors: &[],
@@ -136,6 +139,11 @@ impl Route {
     /// Accepts these fields of `T` in the query.
     pub(crate) fn query<T: JsonSchema>(self, fields: &[&'static str]) -> Self {
         Self { query: Some((schema_of::<T>, fields.to_vec())), ..self }
+    }
+
+    /// Makes the calls wait while others need the CPU.
+    pub(crate) fn takes_turns(self) -> Self {
+        Self { takes_turns: true, ..self }
     }
 
     /// Requires a `T` as the request's body.

@@ -16,6 +16,7 @@ use hyper_util::{
 };
 use tokio::{
     net::{TcpListener, TcpStream},
+    runtime,
     sync::{Notify, watch},
     task::{JoinHandle, JoinSet},
     time::{sleep, timeout},
@@ -33,8 +34,8 @@ use crate::{
     http::{
         connection::{Activity, ConnectionAddresses, Exposure, Limits},
         shared::{
-            BodyMemoryBudget, ConnectionLimitMonitor, HttpMetrics, ServerState, TokenRateLimiter,
-            TokenUseReporter, WaitLimits,
+            BodyMemoryBudget, ConnectionLimitMonitor, HttpMetrics, OverloadMonitor, ServerState,
+            TokenRateLimiter, TokenUseReporter, Turns, WaitLimits,
         },
     },
     node::{DisconnectReason, Handle, SharedLimit},
@@ -113,8 +114,10 @@ pub fn serve_on(
             tracing::warn!(address = %local_addr, "{who} this address");
         }
     }
-    let limits = options.limits;
+    let (limits, http_metrics) = (options.limits, HttpMetrics::new());
     let server = ServerState {
+        turns: Turns::new(runtime::Handle::current().metrics().num_workers(), &http_metrics),
+        overload: OverloadMonitor::default(),
         wait_limits: WaitLimits::new(handle.limits()),
         handle,
         budget: BodyMemoryBudget::new(limits.bodies_bytes_max),
@@ -124,7 +127,7 @@ pub fn serve_on(
         exposure: options.exposure,
         access: options.access,
         host_names: options.host_names,
-        http_metrics: HttpMetrics::new(),
+        http_metrics,
         operator: options.operator,
         tls: options.tls,
         rate_limits: TokenRateLimiter::default(),
@@ -184,6 +187,9 @@ impl ConnectionContext {
     ) {
         let server @ ServerState { limits, .. } = &*self.dispatcher.server;
         let mut connections = Connections::new(limits);
+        // Its own task, because it measures the scheduler's rounds. It ends when this is dropped.
+        let mut turns = JoinSet::new();
+        turns.spawn(give_turns(Arc::clone(&self.dispatcher.server)));
         tokio::pin!(shutdown);
         loop {
             tokio::select! {
@@ -232,7 +238,7 @@ impl ConnectionContext {
         slot: &Arc<SlotKind>,
         mut closing: watch::Receiver<bool>,
     ) {
-        let ServerState { handle, limits, http_metrics, tls, .. } = &*self.dispatcher.server;
+        let state @ ServerState { handle, limits, http_metrics, .. } = &*self.dispatcher.server;
         let (_open, activity) =
             (http_metrics.connection(), Activity::new(limits, &self.answers_bytes));
         // A connection that has already ended has no addresses.
@@ -248,7 +254,7 @@ impl ConnectionContext {
         };
         let socket = tokio::select! {
             biased;
-            socket = ClientSocket::accept(stream, tls.as_ref()) => socket,
+            socket = ClientSocket::accept(stream, from, state) => socket,
             () = is_late => Err(io::ErrorKind::TimedOut.into()),
         };
         let socket = match socket {
@@ -321,6 +327,14 @@ impl ConnectionContext {
             overdue = activity.overdue() => tracing::debug!(?overdue, "closed a connection that missed a deadline"),
         }
     }
+}
+
+async fn give_turns(server: Arc<ServerState>) {
+    let on_long_wait = || {
+        server.handle.note_busy();
+        server.overload.note_long_wait();
+    };
+    server.turns.run(on_long_wait).await;
 }
 
 /// The open connections, and the signal for them to close when the server stops.

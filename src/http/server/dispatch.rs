@@ -32,7 +32,7 @@ use crate::{
         shared::{Caller, ServerState},
         sqs::{self, SqsRouter},
     },
-    node::{CallerId, Handle},
+    node::{CallerId, Handle, Unavailable},
     queue::{Rev, TokenRecord},
     wire::{ApiError, Code, percent_decoded},
 };
@@ -127,6 +127,10 @@ impl Dispatcher {
             if is_last && !is_probe {
                 return Err(refuse(self.server.connection_limit.refusal_of_caller().into()));
             }
+            if found.route.takes_turns {
+                let turn = self.server.turns.add(from, caller.id(), request_bytes).await;
+                turn.map_err(|reason| refuse(Unavailable::NotApplied(reason).into()))?;
+            }
             Ok((found, caller))
         };
         let found = found.await;
@@ -153,13 +157,13 @@ impl Dispatcher {
                 }
                 (route.path, response)
             }
-            Err(mut refusal) => {
+            Err(refusal) => {
                 AuditGuard::begin(&self.server, &request, origin, AuditPolicy::Refusals)
                     .end(&refusal);
                 // A body that nobody reads makes hyper close the connection, so the response must say so.
-                if version < Version::HTTP_2 && !request.body().is_end_stream() {
-                    refusal.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-                }
+                is_last = is_last
+                    || version < Version::HTTP_2
+                        && !Box::pin(RequestBody::discard(&mut request)).await;
                 ("none", *refusal)
             }
         };

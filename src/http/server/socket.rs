@@ -2,21 +2,25 @@
 
 use std::{
     io,
+    net::IpAddr,
     pin::Pin,
     task::{Context, Poll},
     time::Duration,
 };
 
 use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
+    io::{AsyncRead, AsyncWrite, Interest, ReadBuf},
     net::TcpStream,
 };
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
-use crate::http::shared::Tls;
+use crate::http::shared::ServerState;
 
 /// The first byte of every TLS connection. No HTTP request begins with it.
 const HANDSHAKE: u8 = 0x16;
+/// The end of the server name that our own clients ask for, and how much of a connection's beginning is searched for it.
+const OWN_NAME: &[u8] = b".quorate.internal";
+const HELLO_BYTES_MAX: usize = 2 << 10;
 
 /// How long a client's machine may leave sent data unacknowledged, or its window shut, before the kernel ends the connection.
 /// Nothing else reports a pulled cable. Twice the time between heartbeats in a stream of events.
@@ -61,15 +65,28 @@ pub(super) enum ClientSocket {
 }
 
 impl ClientSocket {
-    /// Waits for the client's first byte, and if it begins TLS, for the handshake.
-    pub(super) async fn accept(socket: TcpStream, tls: Option<&Tls>) -> io::Result<Self> {
-        let Some(tls) = tls else { return Ok(Self::Clear(socket)) };
-        let mut first = [0];
-        socket.peek(&mut first).await?;
-        if first[0] != HANDSHAKE {
-            return Ok(Self::Clear(socket));
+    /// Waits for the client's first byte, and if it begins TLS, for the handshake's turn and its end.
+    pub(super) async fn accept(
+        socket: TcpStream,
+        from: IpAddr,
+        server: &ServerState,
+    ) -> io::Result<Self> {
+        let Some(tls) = &server.tls else { return Ok(Self::Clear(socket)) };
+        let is_own_client = {
+            let mut hello = vec![0; HELLO_BYTES_MAX];
+            let bytes = socket.peek(&mut hello).await?;
+            if hello[0] != HANDSHAKE {
+                return Ok(Self::Clear(socket));
+            }
+            hello[..bytes].windows(OWN_NAME.len()).any(|it| it == OWN_NAME)
+        };
+        server.turns.handshake(from, is_own_client).await;
+        if socket.ready(Interest::READABLE).await?.is_read_closed() {
+            return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        let socket = TlsAcceptor::from(tls.config()).accept(socket).await?;
+        // Boxed, so that a connection doesn't keep its size.
+        let handshake = Box::pin(TlsAcceptor::from(tls.config()).accept(socket));
+        let socket = server.overload.watch(handshake, || server.handle.note_busy()).await?;
         Ok(Self::Tls(Box::new(socket)))
     }
 

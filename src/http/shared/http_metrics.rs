@@ -22,6 +22,7 @@ pub(crate) struct HttpMetrics {
     durations: Family<RouteLabels, Histogram, fn() -> Histogram>,
     refused: Family<ErrorCodeLabels, Counter>,
     connections: Arc<Gauge>,
+    turn_waits: Family<KindLabels, Histogram, fn() -> Histogram>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -41,6 +42,11 @@ struct ErrorCodeLabels {
     code: &'static str,
 }
 
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct KindLabels {
+    kind: &'static str,
+}
+
 /// Counts one connection as open until it is dropped.
 #[derive(Debug)]
 pub(crate) struct ConnectionGuard(Arc<Gauge>);
@@ -58,7 +64,13 @@ impl HttpMetrics {
             durations: Family::new_with_constructor(|| Histogram::new(DURATIONS)),
             refused: Family::default(),
             connections: Arc::default(),
+            turn_waits: Family::new_with_constructor(|| Histogram::new(DURATIONS)),
         }
+    }
+
+    /// The histogram of the waits for turns of this kind.
+    pub(super) fn turn_waits(&self, kind: &'static str) -> Histogram {
+        self.turn_waits.get_or_create(&KindLabels { kind }).clone()
     }
 
     /// Counts a connection as open until the returned value is dropped.
@@ -95,6 +107,8 @@ impl HttpMetrics {
         registry.register("http_refused_requests", help, self.refused.clone());
         let connections = Gauge::<i64>::clone(&self.connections);
         registry.register("http_open_connections", "Open connections of clients", connections);
+        let help = "Time that adds and TLS handshakes waited for their turn, if they had to wait";
+        registry.register_with_unit("http_turn_wait", help, Unit::Seconds, self.turn_waits.clone());
     }
 }
 

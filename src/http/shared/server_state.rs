@@ -4,8 +4,9 @@ use std::{net::SocketAddr, sync::Arc};
 
 use super::{
     access_file::FileTokens, budget::BodyMemoryBudget, connection_limit::ConnectionLimitMonitor,
-    http_metrics::HttpMetrics, process_control::ProcessControl, rate_limits::TokenRateLimiter,
-    recorder::AuditRecorder, tls::Tls, token_use::TokenUseReporter, wait_limits::WaitLimits,
+    http_metrics::HttpMetrics, overload::OverloadMonitor, process_control::ProcessControl,
+    rate_limits::TokenRateLimiter, recorder::AuditRecorder, tls::Tls, token_use::TokenUseReporter,
+    turns::Turns, wait_limits::WaitLimits,
 };
 use crate::{
     http::connection::{ConnectionAddresses, Exposure, Limits},
@@ -20,6 +21,8 @@ pub(crate) struct ServerState {
     pub(crate) limits: Limits,
     pub(crate) budget: BodyMemoryBudget,
     pub(crate) connection_limit: ConnectionLimitMonitor,
+    pub(crate) turns: Turns,
+    pub(crate) overload: OverloadMonitor,
     pub(crate) wait_limits: WaitLimits,
     pub(crate) bound: SocketAddr,
     pub(crate) exposure: Exposure,
@@ -58,13 +61,16 @@ impl ServerState {
         server
     }
 
-    /// The node's overview, with the problems of its certificates, settings and connections.
+    /// The node's overview, with the problems of its certificates, settings, connections and load.
     pub(crate) fn overview(&self) -> Overview {
         let of_tls = self.tls.iter().flat_map(|tls| tls.troubles(&self.handle));
         let of_files = self.operator.iter().flat_map(|operator| operator.troubles());
         let now = WallMs(self.handle.agreed_wall_ms());
-        let of_limit = self.connection_limit.problem(|| self.handle.status().raft.me.label, now);
-        self.handle.overview().with(of_tls.chain(of_files).chain(of_limit), now)
+        let name = || self.handle.status().raft.me.label;
+        let of_load = [self.connection_limit.problem(name, now), self.overload.problem(name, now)];
+        self.handle
+            .overview()
+            .with(of_tls.chain(of_files).chain(of_load.into_iter().flatten()), now)
     }
 
     /// Whether a request from there needs TLS and an access token: the cluster is closed, or other machines can reach this

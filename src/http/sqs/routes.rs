@@ -63,8 +63,8 @@ macro_rules! action {
 impl SqsRouter {
     pub(crate) fn new() -> Self {
         let actions = vec![
-            action!("SendMessage", ADD, send::send),
-            action!("SendMessageBatch", ADD, send::send_batch),
+            action!("SendMessage", ADD, send::send).takes_turns(),
+            action!("SendMessageBatch", ADD, send::send_batch).takes_turns(),
             action!("ReceiveMessage", CLAIM, receive::receive),
             action!("DeleteMessage", CLAIM, handles::delete),
             action!("DeleteMessageBatch", CLAIM, handles::delete_batch),

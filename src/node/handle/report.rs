@@ -141,6 +141,11 @@ impl Handle {
         listener.map_err(Unavailable::NotApplied)
     }
 
+    /// Notes that the server keeps a caller waiting. For a while, no silent worker then counts as gone.
+    pub fn note_busy(&self) {
+        self.node().suspect_workers.local_health.note_busy();
+    }
+
     /// Watches over the jobs that a worker holds now and claims later. Takes one of the slots for waiting heartbeats.
     /// If the connection ends, `end` says why, unless the worker closed it.
     ///

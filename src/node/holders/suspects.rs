@@ -7,7 +7,8 @@
 //!                  a majority reports, none has heard from it,   ▼ and few are missed at once ─▶ the log
 //! ```
 //! A living worker calls again within milliseconds, at any node. After a false alarm the job runs a second time, but
-//! its token keeps it from being completed twice. A distant worker gets more time (`round_trips.rs`).
+//! its token keeps it from being completed twice. A distant worker gets more time (`round_trips.rs`). While any node is
+//! busy (`local_health.rs`), silence proves nothing, and the check is repeated.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,14 +26,15 @@ use tokio::{
 };
 
 use super::{
+    local_health::{LocalHealth, STALLED},
     round_trips::{NEARBY, RoundTrips},
     session_votes::SessionCheck,
 };
 use crate::{
     node::{
         claim::WaitingWorkers,
-        members::{Gossip, holdings_in_reach},
-        peers::{Request, Response, WorkerLiveness, WorkerLivenessReport},
+        members::{Gossip, MemberState, holdings_in_reach},
+        peers::{NoResponse, Request, Response, WorkerLiveness, WorkerLivenessReport},
         request::{EncodedCommands, RequestExecutor},
         shared::Shared,
         state::WORKER_GONE,
@@ -58,8 +60,6 @@ const RECONNECT_ROUND_TRIPS: u32 = 4;
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 /// How long to listen for workers that were cut off: until all workers that were cut off with them are known.
 const SILENCE_OF_MANY: Duration = Duration::from_secs(4);
-/// A node that wakes up this much too late was stalled itself.
-const STALLED: Duration = Duration::from_millis(100);
 /// How long a node may take to say whether it has heard from the workers.
 const ASK_TIMEOUT: Duration = Duration::from_millis(250);
 /// How long to check a worker again and again while its claims still wait at a node.
@@ -87,6 +87,30 @@ pub(in crate::node) enum SuspicionReason {
     CutOff,
     /// Gossip doesn't reach the worker's machine, so connections that still look open prove nothing.
     Gossip,
+    /// The worker's next heartbeat hasn't arrived within two of its round trips.
+    Overdue,
+}
+
+impl SuspicionReason {
+    const fn text(self) -> &'static str {
+        match self {
+            Self::Connection => "its connection closed",
+            Self::CutOff => "its connection timed out",
+            Self::Gossip => "gossip doesn't reach it",
+            Self::Overdue => "its next heartbeat is overdue",
+        }
+    }
+}
+
+/// Why a worker is suspected, and since when.
+type Suspicion = (SuspicionReason, Instant);
+
+/// What one node, or all of them, have heard from some workers.
+#[derive(Debug)]
+pub(in crate::node) struct Hearing {
+    pub(in crate::node) report: WorkerLivenessReport,
+    /// Whether a node is too busy to have heard every call.
+    pub(in crate::node) is_unsure: bool,
 }
 
 /// A worker that this node listens for.
@@ -107,7 +131,9 @@ struct AwaitedWorker {
 pub(in crate::node) struct SuspectWorkers {
     pub(super) shared: Shared,
     claims: Arc<WaitingWorkers>,
-    suspects: Mutex<BTreeMap<WorkerId, SuspicionReason>>,
+    gossip: Option<Gossip>,
+    pub(in crate::node) local_health: LocalHealth,
+    suspects: Mutex<BTreeMap<WorkerId, Suspicion>>,
     is_suspicious: Notify,
     /// The workers that this node listens for.
     awaited: Mutex<BTreeMap<WorkerId, AwaitedWorker>>,
@@ -118,24 +144,34 @@ pub(in crate::node) struct SuspectWorkers {
 }
 
 impl SuspectWorkers {
-    pub(in crate::node) fn new(shared: &Shared, claims: &Arc<WaitingWorkers>) -> Self {
-        Self {
+    pub(in crate::node) fn new(
+        shared: &Shared,
+        claims: &Arc<WaitingWorkers>,
+        gossip: Option<Gossip>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
             shared: shared.clone(),
             claims: Arc::clone(claims),
+            gossip,
+            local_health: LocalHealth::default(),
             suspects: Mutex::default(),
             is_suspicious: Notify::new(),
             awaited: Mutex::default(),
             count: AtomicUsize::new(0),
             session_checks: Mutex::default(),
             round_trips: Mutex::default(),
-        }
+        })
     }
 
     /// Starts to find out whether this worker is gone.
     pub(in crate::node) fn suspect(&self, worker: &WorkerId, sign: SuspicionReason) {
+        self.suspect_since(worker.clone(), (sign, Instant::now()));
+    }
+
+    fn suspect_since(&self, worker: WorkerId, suspicion: Suspicion) {
         let mut suspects = self.suspects();
         if suspects.len() < SUSPECTS_MAX {
-            suspects.insert(worker.clone(), sign);
+            suspects.insert(worker, suspicion);
             self.is_suspicious.notify_one();
         }
     }
@@ -260,7 +296,7 @@ impl SuspectWorkers {
             self.shared.lifecycle.spawn_until_stopped(async move {
                 sleep_until(deadline).await;
                 if this.round_trips().next_call_by(&worker).is_some_and(|by| by <= deadline) {
-                    this.suspect(&worker, SuspicionReason::Gossip);
+                    this.suspect(&worker, SuspicionReason::Overdue);
                 }
             });
         }
@@ -320,6 +356,12 @@ impl SuspectWorkers {
         WorkerLivenessReport { heard: heard.collect(), present: calls.count_workers() }
     }
 
+    /// Like [`Self::liveness_of`], with this node's load.
+    pub(in crate::node) async fn hearing_of(self: &Arc<Self>, workers: &[WorkerId]) -> Hearing {
+        let is_unsure = self.local_health.is_busy(self.shared.lifecycle.runtime()).await;
+        Hearing { report: self.liveness_of(workers), is_unsure }
+    }
+
     /// Finds out which suspects are gone, and hands their jobs on.
     pub(in crate::node) async fn run(self: Arc<Self>, requests: Arc<RequestExecutor>) {
         loop {
@@ -339,7 +381,7 @@ impl SuspectWorkers {
 
     async fn look_for(
         self: &Arc<Self>,
-        mut suspects: BTreeMap<WorkerId, SuspicionReason>,
+        mut suspects: BTreeMap<WorkerId, Suspicion>,
         requests: &RequestExecutor,
     ) {
         let until = Instant::now() + SUSPECTED_FOR;
@@ -353,29 +395,29 @@ impl SuspectWorkers {
                 return;
             }
             let workers: Vec<WorkerId> = suspects.keys().cloned().collect();
-            let is_cut_off = suspects.values().any(|sign| *sign == SuspicionReason::CutOff);
+            let is_cut_off = suspects.values().any(|(sign, _)| *sign == SuspicionReason::CutOff);
             let least = if is_cut_off { SILENCE_OF_MANY } else { SILENCE };
             let silence = workers.iter().map(|it| self.silence_of(it)).fold(least, Duration::max);
-            let Some((liveness, rev)) = self.ask_about(&workers, silence).await else { return };
+            let Some((hearing, rev)) = self.ask_about(&workers, silence).await else { return };
             let mut gone = Vec::new();
-            for (worker, heard) in workers.into_iter().zip(liveness.heard) {
-                match (heard, suspects.get(&worker)) {
-                    (WorkerLiveness::Something, _) => {
-                        self.note(&worker);
-                        suspects.remove(&worker);
-                    }
+            for ((worker, suspicion), heard) in
+                mem::take(&mut suspects).into_iter().zip(hearing.report.heard)
+            {
+                match (heard, suspicion.0) {
+                    (WorkerLiveness::Something, _) => self.note(&worker),
+                    // Not in this task, so that the checks of a long burst merge.
+                    _ if hearing.is_unsure => self.suspect_since(worker, suspicion),
                     (
                         WorkerLiveness::Waits,
-                        Some(SuspicionReason::Connection | SuspicionReason::CutOff),
-                    ) => {}
-                    _ => {
-                        suspects.remove(&worker);
-                        gone.push(worker);
+                        SuspicionReason::Connection | SuspicionReason::CutOff,
+                    ) => {
+                        suspects.insert(worker, suspicion);
                     }
+                    _ => gone.push((worker, suspicion)),
                 }
             }
             let missed = gone.len();
-            gone.retain(|worker| !is_storm(self.missed_with(worker), liveness.present));
+            gone.retain(|(worker, _)| !is_storm(self.missed_with(worker), hearing.report.present));
             if gone.len() < missed {
                 tracing::warn!(
                     missed,
@@ -383,8 +425,9 @@ impl SuspectWorkers {
                 );
                 suspects.clear();
             }
-            for worker in gone {
-                tracing::info!(%worker, "a worker is gone: its jobs go to other workers");
+            for (worker, (reason, since)) in gone {
+                let (reason, silent_ms) = (reason.text(), since.elapsed().as_millis());
+                tracing::info!(%worker, reason, silent_ms, "a worker is gone: its jobs go to other workers");
                 self.hand_on(&worker, rev, requests).await;
             }
         }
@@ -411,7 +454,7 @@ impl SuspectWorkers {
         self: &Arc<Self>,
         workers: &[WorkerId],
         silence: Duration,
-    ) -> Option<(WorkerLivenessReport, Rev)> {
+    ) -> Option<(Hearing, Rev)> {
         wait_out(self.listen_everywhere(workers), silence).await;
         let rev = self.shared.replica.look(|machine| machine.state().rev());
         let mut liveness = self.liveness_of_all(workers).await;
@@ -435,15 +478,15 @@ impl SuspectWorkers {
         since
     }
 
-    /// Whether any node has heard from a worker that they listen for; `None` if no majority responded.
+    /// Whether any node has heard from a worker that they listen for; `None` if they can't tell.
     pub(super) async fn is_heard(self: &Arc<Self>, worker: &WorkerId) -> Option<bool> {
-        let liveness = self.liveness_of_all(slice::from_ref(worker)).await?;
-        let is_heard = liveness.heard.contains(&WorkerLiveness::Something);
+        let Hearing { report, is_unsure } = self.liveness_of_all(slice::from_ref(worker)).await?;
+        let is_heard = report.heard.contains(&WorkerLiveness::Something);
         if is_heard {
             // Otherwise the worker would count towards a storm here.
             self.note(worker);
         }
-        Some(is_heard)
+        (is_heard || !is_unsure).then_some(is_heard)
     }
 
     /// Asks every node to listen for these workers. Returns the current time.
@@ -455,23 +498,34 @@ impl SuspectWorkers {
         began
     }
 
-    /// The reports of all nodes about these workers; `None` if no majority responded.
-    async fn liveness_of_all(
-        self: &Arc<Self>,
-        workers: &[WorkerId],
-    ) -> Option<WorkerLivenessReport> {
+    /// The reports of all nodes about these workers; `None` if no majority responded, although none is busy.
+    async fn liveness_of_all(self: &Arc<Self>, workers: &[WorkerId]) -> Option<Hearing> {
         let (peers, status) = (&self.shared.peers, self.shared.replica.status().borrow().clone());
         let votes = |id| status.voters.iter().any(|voter| voter.id == id);
-        let (mut answered, mut all) = (usize::from(votes(status.me.id)), self.liveness_of(workers));
-        let request = Request::HearingOf { workers: workers.to_vec() }.encode();
+        let request = Request::HearingAndLoad { workers: workers.to_vec() }.encode();
         let mut asked = peers.ask_each(peers.all(), &request, ASK_TIMEOUT);
-        while let Some(Ok((peer, response))) = asked.join_next().await {
-            if let Ok(Response::Hearing(liveness)) = response {
+        let (mut answered, mut all) =
+            (usize::from(votes(status.me.id)), self.hearing_of(workers).await);
+        while let Some(Ok((peer, mut response))) = asked.join_next().await {
+            if response == Ok(Response::Declined) {
+                // It runs release 0.6 or older.
+                let request = Request::HearingOf { workers: workers.to_vec() }.encode();
+                response = peers.ask(&peer, request, ASK_TIMEOUT).await;
+            }
+            all.is_unsure |= matches!(response, Ok(Response::BusyHearing(_)))
+                || response == Err(NoResponse::Lost) && self.is_alive(&peer.label);
+            if let Ok(Response::Hearing(report) | Response::BusyHearing(report)) = response {
                 answered += usize::from(votes(peer.id));
-                all.add(&liveness);
+                all.report.add(&report);
             }
         }
-        (answered > status.voters.len() / 2).then_some(all)
+        (all.is_unsure || answered > status.voters.len() / 2).then_some(all)
+    }
+
+    /// Whether gossip reaches this node. If it then doesn't respond in time, it is busy rather than dead.
+    fn is_alive(&self, label: &str) -> bool {
+        let mut members = self.gossip.iter().flat_map(Gossip::members);
+        members.any(|it| it.name == label && it.state == MemberState::Alive)
     }
 
     /// Ends the leases that a worker was granted up to this revision. Each counts as a failed attempt, unless it saved
@@ -499,7 +553,7 @@ impl SuspectWorkers {
         tracing::warn!(%worker, "cannot end the leases of a worker that is gone; its jobs wait until they end");
     }
 
-    fn suspects(&self) -> MutexGuard<'_, BTreeMap<WorkerId, SuspicionReason>> {
+    fn suspects(&self) -> MutexGuard<'_, BTreeMap<WorkerId, Suspicion>> {
         self.suspects.lock().expect("nothing panics while the suspects are locked")
     }
 

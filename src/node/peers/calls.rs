@@ -127,6 +127,11 @@ pub(crate) enum Request {
     Dns,
     /// Asks whether the cluster can rely on the receiver, and whether it would start again.
     Fitness,
+    /// Like [`Request::HearingOf`], and asks whether the receiver is too busy to be sure.
+    HearingAndLoad {
+        /// The workers.
+        workers: Vec<WorkerId>,
+    },
 }
 
 /// The commands of one caller.
@@ -182,7 +187,7 @@ pub(crate) enum Response {
     Readiness(UpgradeReadiness),
     /// The response to [`Request::Pollers`].
     Pollers(Vec<PollingWorker>),
-    /// The response to [`Request::HearingOf`].
+    /// The response to [`Request::HearingOf`], and to [`Request::HearingAndLoad`] unless the receiver is busy.
     Hearing(WorkerLivenessReport),
     /// The response to [`Request::Callers`].
     Callers(InsecureAccess),
@@ -207,6 +212,8 @@ pub(crate) enum Response {
     Dns(Option<raft::LookupStatus>),
     /// The response to [`Request::Fitness`].
     Fitness(ServerFitness),
+    /// The response of a busy node to [`Request::HearingAndLoad`].
+    BusyHearing(WorkerLivenessReport),
 }
 
 #[derive(Serialize, Deserialize)]

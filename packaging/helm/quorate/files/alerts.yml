@@ -67,6 +67,15 @@ groups:
           summary: The server {{ $labels.instance }} is at its connection limit, and refuses requests on new connections.
           description: >-
             Raise its `max_connections` and its limit of open files, or run fewer clients.
+      - alert: QuorateOverloaded
+        expr: max by (job, instance) (queue_troubles{code="overloaded"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Adds or new connections wait for CPU time at the server {{ $labels.instance }}.
+          description: >-
+            Make producers reuse their connections and add jobs in batches, or give the server more CPU.
       - alert: QuorateServerUnavailable
         expr: max by (job, instance) (queue_troubles{code=~"log_failed|no_cluster|no_vote|no_leader"}) > 0
         for: 5m
@@ -183,7 +192,7 @@ groups:
         expr: >-
           max by (job, code) (queue_troubles{
           code!~"replicas_differ|two_clusters|stalled|payload_damaged|connections_full|voter_lagging|queue_unattended",
-          code!~"log_failed|no_cluster|no_vote|no_leader",
+          code!~"log_failed|no_cluster|no_vote|no_leader|overloaded",
           code!~"disk_short|disk_slow|memory_short|token_expiring|certificate_expiring|settings_unusable|certificate_unusable"
           }) > 0
         for: 5m

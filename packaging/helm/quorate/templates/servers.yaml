@@ -125,7 +125,8 @@ spec:
           readinessProbe:
             httpGet: {path: /ready, port: http}
             periodSeconds: 2
-            failureThreshold: 2
+            timeoutSeconds: 5
+            failureThreshold: 3
           lifecycle:
             preStop:
               # The server keeps serving until the Service has stopped sending it connections.

@@ -328,6 +328,7 @@ fn requests_keep_the_bytes_of_their_format() {
         .into_iter()
         .chain(log_requests().map(|it| ("job_logs", Request::JobLogs(it))))
         .chain([("dns", Request::Dns), ("fitness", Request::Fitness)])
+        .chain([("hearing_and_load", Request::HearingAndLoad { workers: vec![] })])
         .collect();
     let encoded: Vec<_> =
         requests.iter().map(|(name, it)| ((*name).to_owned(), it.encode())).collect();
@@ -505,6 +506,10 @@ fn responses_keep_the_bytes_of_their_format() {
         .chain(logs)
         .chain([("dns", Response::Dns(Some(lookup))), ("fitness", Response::Fitness(fitness))])
         .chain([("granted_with_limit", Response::Submitted(vec![Ok(vec![limited])]))])
+        .chain([(
+            "busy_hearing",
+            Response::BusyHearing(WorkerLivenessReport { heard: vec![], present: 7 }),
+        )])
         .collect();
     let encoded: Vec<_> =
         responses.iter().map(|(name, it)| ((*name).to_owned(), it.encode())).collect();

@@ -82,6 +82,7 @@ codes! {
     PayloadDamaged "payload_damaged" "A job's payload is damaged on this server, and no voter that answers has a good copy.";
     VoterLagging "voter_lagging" "A voter is down, unreachable or behind.";
     MemoryFilling "memory_filling" "At the current rate, the ids of finished jobs will fill a voter's memory. Or a retention above the default doesn't fit.";
+    Overloaded "overloaded" "Adds or new connections wait for CPU time at this server.";
     DiskSlow "disk_slow" "A voter's disk syncs the log slowly.";
     ClockOff "clock_off" "The wall clocks of the voters differ, or that of a worker is far off.";
     LeadersLost "leaders_lost" "The leader was lost more than twice in ten minutes.";
