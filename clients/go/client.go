@@ -31,7 +31,8 @@ type Config struct {
 	Timeout time.Duration
 	// Tags returns further tags for each job that the client or its workflows enqueue, such as a "traceparent".
 	Tags func(ctx context.Context) map[string]string
-	// Transport replaces the client's own transport, including its TLS settings and DNS cache.
+	// Transport replaces the client's own transport, including its TLS settings and DNS cache. A request that
+	// combines several calls of [Task.Add] has none of their contexts' values.
 	Transport http.RoundTripper
 }
 
@@ -43,6 +44,7 @@ type Client struct {
 	servers   *serverList
 	resolver  *resolver
 	transport http.RoundTripper
+	adds      map[*server]*addQueue
 }
 
 // NewClient checks the configuration and returns a client. It doesn't connect yet.
@@ -77,7 +79,10 @@ func NewClient(config Config) (*Client, error) {
 // withOwnConnections returns a copy of the client that can be closed separately.
 func (c *Client) withOwnConnections() *Client {
 	copied := *c
-	copied.resolver = newResolver(c.servers, c.resolver)
+	copied.resolver, copied.adds = newResolver(c.servers, c.resolver), map[*server]*addQueue{}
+	for _, s := range c.servers.all {
+		copied.adds[s] = &addQueue{}
+	}
 	if copied.transport = c.config.Transport; copied.transport == nil {
 		// This is HTTP/1.1, so a closed connection tells the server that its request was abandoned.
 		copied.transport = &http.Transport{

@@ -144,7 +144,7 @@ func (t *leaseTable) renewNow(ctx context.Context, leases []*lease) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, max(shortest/2, renewalTimeoutMin))
 	defer cancel()
-	if _, err := t.beat(ctx, leases, 0); err != nil {
+	if _, err := t.beat(ctx, func() []*lease { return leases }, 0); err != nil {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		retryAt := time.Now().Add(min(retryDelay, shortest/4))
@@ -161,16 +161,8 @@ func (t *leaseTable) renewNow(ctx context.Context, leases []*lease) {
 // closed connection makes the servers requeue its jobs.
 func (t *leaseTable) listen(ctx context.Context) {
 	for ctx.Err() == nil {
-		begun, leases := time.Now(), []*lease{}
-		t.mu.Lock()
-		for _, l := range t.leases {
-			// A short job would probably end first, and the poll with it.
-			if begun.Sub(l.heldAt) > listenPause && len(leases) < batchItemsMax {
-				leases = append(leases, l)
-			}
-		}
-		t.mu.Unlock()
-		switch hasNews, err := t.beat(ctx, leases, longPoll); {
+		begun := time.Now()
+		switch hasNews, err := t.beat(ctx, t.longLeases, longPoll); {
 		case err != nil && !isTransient(err), rejection(err).Code == "unauthorized":
 			sleep(ctx, time.Second)
 		case !hasNews && time.Since(begun) < longPoll/2:
@@ -179,8 +171,22 @@ func (t *leaseTable) listen(ctx context.Context) {
 	}
 }
 
-// beat sends a heartbeat and applies its response. It reports whether a lease was lost while it waited.
-func (t *leaseTable) beat(ctx context.Context, leases []*lease, wait time.Duration) (bool, error) {
+// longLeases returns the leases for a waiting heartbeat. A short job would probably end first, and the poll with it.
+func (t *leaseTable) longLeases() []*lease {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	leases := []*lease{}
+	for _, l := range t.leases {
+		if time.Since(l.heldAt) > listenPause && len(leases) < batchItemsMax {
+			leases = append(leases, l)
+		}
+	}
+	return leases
+}
+
+// beat sends a heartbeat and applies its response. It reports whether a lease was lost while it waited. Each attempt
+// lists the leases again, because any of them may have been lost since the last one.
+func (t *leaseTable) beat(ctx context.Context, leases func() []*lease, wait time.Duration) (bool, error) {
 	type status struct {
 		Token  int64
 		Status string
@@ -190,8 +196,9 @@ func (t *leaseTable) beat(ctx context.Context, leases []*lease, wait time.Durati
 		Items, Lost []status
 		Drain       bool
 	}
-	req := post("/work/heartbeat", fields{"node_id": t.worker, "items": leases, "wait_ms": wait.Milliseconds()})
-	req.wait = wait
+	body := func() any { return fields{"node_id": t.worker, "items": leases(), "wait_ms": wait.Milliseconds()} }
+	req := post("/work/heartbeat", body())
+	req.wait, req.refresh = wait, body
 	askedAt := time.Now()
 	if err := t.client.call(ctx, req, &response); err != nil {
 		return false, err

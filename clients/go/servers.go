@@ -27,8 +27,14 @@ type server struct {
 	scheme, host, prefix string
 	hostname             string
 	respondedAt          atomic.Int64
-	failedAt             time.Time // guarded by the list's mutex
+	// role is that in its last response, and nil after a failure.
+	role     atomic.Pointer[role]
+	probe    atomic.Pointer[probe]
+	failedAt time.Time // guarded by the list's mutex
 }
+
+// silence returns the time since the server's last response.
+func (s *server) silence() time.Duration { return uptime() - time.Duration(s.respondedAt.Load()) }
 
 // url returns the server's base URL. A token with a pin is never sent without TLS.
 func (s *server) url(isPinned bool) string {
@@ -45,6 +51,7 @@ type serverList struct {
 	mu        sync.Mutex
 	preferred *server
 	checkTook time.Duration
+	search    leaderSearch
 }
 
 func parseServers(addresses string) (*serverList, error) {
@@ -98,6 +105,7 @@ func (l *serverList) succeed(s *server) {
 
 // fail notes a failure, and reports whether another server is worth trying at once.
 func (l *serverList) fail(s *server) bool {
+	s.role.Store(nil)
 	l.mu.Lock()
 	s.failedAt = time.Now()
 	l.mu.Unlock()

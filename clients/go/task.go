@@ -100,12 +100,18 @@ type Added[R any] struct {
 }
 
 // Add enqueues a job. When it returns without an error, a majority of the servers has stored the job.
+// Concurrent calls share requests, but succeed or fail separately.
 func (t Task[A, R]) Add(ctx context.Context, c *Client, args A, options ...Option) (Added[R], error) {
-	added, err := AddBatch(ctx, c, []NewJob[R]{t.Job(args, options...)})
+	specs, err := specsOf(ctx, c, []NewJob[R]{t.Job(args, options...)})
 	if err != nil {
 		return Added[R]{}, err
 	}
-	return added[0], nil
+	specs[0].ID = cmp.Or(specs[0].ID, newID())
+	var result addResult
+	if err := c.call(ctx, post("/work/add_batch", &specs[0]), &result); err != nil {
+		return Added[R]{}, err
+	}
+	return Added[R]{result.ID, result.Duplicate, c}, nil
 }
 
 // Added returns the task's job with this id, to wait for its result.
@@ -124,13 +130,7 @@ func AddBatch[R any](ctx context.Context, c *Client, jobs []NewJob[R]) ([]Added[
 		for i := range page {
 			page[i].ID = cmp.Or(page[i].ID, newID())
 		}
-		var response struct {
-			Items []struct {
-				APIError
-				ID        string `json:"work_id"`
-				Duplicate bool
-			}
-		}
+		var response struct{ Items []addResult }
 		if err := c.call(ctx, post("/work/add_batch", fields{"items": page, "atomic": true}), &response); err != nil {
 			return added, atItem(err, len(added), len(specs))
 		}

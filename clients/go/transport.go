@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net/http"
 	"net/http/httptrace"
 	"sync/atomic"
@@ -18,8 +19,6 @@ const (
 	backoffMin, backoffMax = 20 * time.Millisecond, time.Second
 	// connectTimeout ends a call early if no server has ever responded, because the address is probably wrong.
 	connectTimeout = 3 * time.Second
-	// A silent server is asked for its health after healthCheckAfter, and then once per healthCheckInterval.
-	healthCheckAfter, healthCheckInterval = 300 * time.Millisecond, time.Second
 	// longPollSlack is how late the response to a long poll may be.
 	longPollSlack    = 10 * time.Second
 	responseBytesMax = 256 << 20
@@ -35,7 +34,9 @@ type fields = map[string]any
 type request struct {
 	method, path string
 	body         any
-	key          string
+	// refresh returns the body of each attempt after the first, if that can change.
+	refresh func() any
+	key     string
 	// wait is how long the server may hold a long poll.
 	wait time.Duration
 	// retryFor replaces the client's timeout.
@@ -51,22 +52,31 @@ func post(path string, body any) request {
 // call tries the servers in turn until one accepts or finally rejects the request, or the time is up.
 func (c *Client) call(ctx context.Context, req request, out any) error {
 	var body []byte
-	if req.body != nil {
-		var err error
-		if body, err = marshal(req.body); err != nil {
-			return fmt.Errorf("quorate: can't encode the request: %w", err)
-		}
-	}
 	begun, backoff, retryFor := time.Now(), backoffMin, cmp.Or(req.retryFor, c.config.Timeout)
 	var last, cause error // cause is a rejection such as disk_full, which says more than a later no_leader.
 	var mayBeApplied bool
+	mayBypass := len(c.servers.all) > 1 && req.wait == 0 && jobWrite.MatchString(req.path)
 	for tried := 1; ctx.Err() == nil; tried++ {
-		server, token := c.servers.next(), c.access.token()
+		if tried > 1 && req.refresh != nil {
+			req.body, body = req.refresh(), nil
+		}
+		if body == nil && req.body != nil {
+			var err error
+			if body, err = marshal(req.body); err != nil {
+				return fmt.Errorf("quorate: can't encode the request: %w", err)
+			}
+		}
+		to, token := route{server: c.servers.next()}, c.access.token()
 		timeout := max(retryFor-time.Since(begun), backoffMin)
 		if req.wait > 0 {
 			timeout = req.wait + longPollSlack
 		}
-		sent, err := c.attempt(ctx, server, token, req, body, timeout, out)
+		if deadline, has := ctx.Deadline(); mayBypass && timeout >= directTimeMin && (!has || time.Until(deadline) >= directTimeMin) {
+			if leader, name := c.leaderOf(to.server); leader != nil {
+				to = route{leader, to.server, name}
+			}
+		}
+		sent, err := c.attempt(ctx, to, token, req, body, timeout, out)
 		if err == nil {
 			return nil
 		}
@@ -76,9 +86,13 @@ func (c *Client) call(ctx context.Context, req request, out any) error {
 		refusal, movesOn := rejection(err), false
 		isForeign := errors.Is(err, errForeign) && !sent
 		switch {
+		case to.follower != nil && to.role.Load() == nil && (isForeign || refusal.Applied == "no"):
+			// The leader's access file, rate limit or proxy may refuse what the follower's accepts.
+			mayBypass = false
+			continue
 		case refusal.Code == "unauthorized" && c.access.reload(token):
 			continue
-		case refusal.Code != "" && (!refusal.Retryable || req.failsWhenFull && isFull(err)), isForeign && !c.servers.fail(server):
+		case refusal.Code != "" && (!refusal.Retryable || req.failsWhenFull && isFull(err)), isForeign && !c.servers.fail(to.server):
 			if mayBeApplied {
 				// This rejection says nothing about the earlier attempt.
 				return fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)
@@ -89,7 +103,7 @@ func (c *Client) call(ctx context.Context, req request, out any) error {
 		case refusal.Code == "" || refusal.Applied == "unknown" ||
 			refusal.Code == "no_leader" || refusal.Code == "not_ready" || refusal.Code == "shutting_down":
 			if !errors.Is(ctx.Err(), context.Canceled) {
-				movesOn = c.servers.fail(server)
+				movesOn = c.servers.fail(to.server)
 			}
 		default:
 			cause = err
@@ -107,7 +121,7 @@ func (c *Client) call(ctx context.Context, req request, out any) error {
 		}
 		if !movesOn {
 			asked, _ := refusal.Details["retry_after_ms"].(float64)
-			pause, backoff = max(backoff, time.Duration(asked)*time.Millisecond), min(2*backoff, backoffMax)
+			pause, backoff = max(backoff/2+rand.N(backoff/2), time.Duration(asked)*time.Millisecond), min(2*backoff, backoffMax)
 		}
 		if time.Since(begun)+pause >= limit && (!movesOn || time.Since(begun) >= retryFor) {
 			break
@@ -130,22 +144,44 @@ func (c *Client) call(ctx context.Context, req request, out any) error {
 	return last
 }
 
-// attempt sends a request to one server. It reports whether a server may have received it.
+// A route is the server of an attempt. If that is the leader, it may bypass a follower, which names it.
+type route struct {
+	*server
+	follower *server
+	leader   string
+}
+
+// attempt sends a request to one server, and waits for as long as that lives. It reports whether a server may have received it.
 func (c *Client) attempt(
-	ctx context.Context, s *server, token string, req request, body []byte, timeout time.Duration, out any,
+	ctx context.Context, to route, token string, req request, body []byte, timeout time.Duration, out any,
 ) (sent bool, err error) {
 	ctx, abandon := context.WithCancelCause(ctx)
 	defer abandon(nil)
-	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("no response within %v", timeout.Round(time.Millisecond)))
-	defer cancel()
+	defer time.AfterFunc(timeout, func() { abandon(fmt.Errorf("no response within %v", timeout.Round(time.Millisecond))) }).Stop()
 	if len(c.servers.all) > 1 {
-		defer time.AfterFunc(healthCheckAfter, func() { c.watch(ctx, s, abandon) }).Stop()
+		defer time.AfterFunc(healthCheckAfter, func() { c.watch(ctx, to.server, abandon) }).Stop()
 	}
+	if to.follower != nil {
+		defer time.AfterFunc(leaderCheckInterval, func() { c.watchLeader(ctx, to.follower, to.leader, abandon) }).Stop()
+	}
+	if result, isAdd := out.(*addResult); isAdd {
+		sent, err = c.combine(ctx, to.server, token, body, result)
+	} else {
+		sent, err = c.exchange(ctx, to.server, token, req, body, out)
+	}
+	if err != nil && rejection(err).Code == "" && !errors.Is(err, errForeign) {
+		err = fmt.Errorf("%s: %w", to.host, cmp.Or(context.Cause(ctx), err))
+	}
+	return sent, err
+}
+
+// exchange sends a request and decodes its response. It reports whether a server may have received it.
+func (c *Client) exchange(ctx context.Context, s *server, token string, req request, body []byte, out any) (sent bool, err error) {
 	var connected atomic.Bool
 	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
 	status, data, err := c.roundTrip(traced, s, token, req, body)
 	if err != nil {
-		return connected.Load() || c.config.Transport != nil, fmt.Errorf("%s: %w", s.host, cmp.Or(context.Cause(ctx), err))
+		return connected.Load() || c.config.Transport != nil, err
 	}
 	var refusal APIError
 	switch isJSON := json.Valid(data); {
@@ -186,28 +222,9 @@ func (c *Client) roundTrip(ctx context.Context, s *server, token string, req req
 	}
 	defer response.Body.Close()
 	s.respondedAt.Store(int64(uptime()))
+	s.role.Store(roleOf(response))
 	data, err := io.ReadAll(io.LimitReader(response.Body, responseBytesMax))
 	return response.StatusCode, data, err
-}
-
-// watch abandons a request if its server hangs, and another server may not.
-func (c *Client) watch(ctx context.Context, s *server, abandon context.CancelCauseFunc) {
-	for silence := healthCheckAfter; ctx.Err() == nil; silence = healthCheckInterval {
-		isSilent := func() bool { return uptime()-time.Duration(s.respondedAt.Load()) >= silence }
-		if isSilent() && c.servers.hasOther(s) {
-			probe, cancel := context.WithTimeout(ctx, c.servers.healthTimeout())
-			begun := time.Now()
-			_, _, err := c.roundTrip(probe, s, c.access.token(), request{method: http.MethodGet, path: "/health"}, nil)
-			cancel()
-			if ctx.Err() == nil {
-				c.servers.noteHealthCheck(time.Since(begun))
-			}
-			if err != nil && isSilent() {
-				abandon(errors.New("the server stopped responding"))
-			}
-		}
-		sleep(ctx, healthCheckInterval)
-	}
 }
 
 // sleep pauses, and reports whether the context is still active.
