@@ -234,10 +234,22 @@ def _failover(rig: Rig) -> None:
 @_case
 def _waiting_heartbeat(rig: Rig) -> None:
     """Keep a waiting heartbeat open."""
+
+    def on_request(request: Message) -> None:
+        if request.calls("heartbeat") and json.loads(request.body).get("wait_ms"):
+            rig.proxy.on_request = lambda _: None
+            rig.call("POST /work/fail", work_id="b", token=rig.get("b")["token"], retry=False)
+
     rig.add("a", "sleep", {"seconds": 100})
-    rig.start_worker()
+    rig.add("b", "sleep", {"seconds": 100})
+    rig.start_worker(rig.proxy.address)
     rig.printed("start a")
+    rig.printed("start b")
     time.sleep(2)
+    rig.proxy.on_request = on_request  # The job `b` is lost between two waiting heartbeats.
+    rig.proxy.disconnect()
+    rig.printed("stop b", 4)
+    time.sleep(1)
     os.killpg(rig.worker.pid, signal.SIGKILL)
     rig.until(lambda: rig.get("a")["state"] not in ("claimed", "running"), "the killed worker's job wasn't requeued", 15)
 

@@ -190,7 +190,7 @@ def keep_leases() -> None:
 def listen() -> None:
     """Keep a waiting heartbeat open."""
     while duty(13):
-        beat([], 20_000)
+        beat([it for it in list(running.values()) if not it.lost.is_set()], 20_000)
 
 
 def main() -> None:

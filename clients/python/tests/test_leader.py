@@ -3,6 +3,7 @@
 import asyncio
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from servers import AUTHORITY, ScriptedHandler, ScriptedServer
@@ -113,3 +114,29 @@ def test_a_silent_follower_is_asked_rarely(monkeypatch):
         assert search.take_watch() == expected
     search.note_watch_response(0.9)
     assert search.take_watch()
+
+
+def test_waiting_calls_share_a_health_check_and_stay_while_the_server_responds():
+    checked, over = threading.Event(), threading.Event()
+
+    class Slow(ScriptedHandler):
+        def answer(self, _):
+            paths.append(self.path)
+            if self.path == "/health":
+                checked.set()
+            if self.path != "/quick":
+                over.wait(60)
+            self.say(200, {})
+
+    paths = []
+    with ScriptedServer(Slow) as first, ScriptedServer(Slow) as second, ThreadPoolExecutor(9) as pool:
+        client = quorate.Client([first.address, second.address], access_token=AUTHORITY.token)
+        calls = [pool.submit(client.call, "POST", "/slow", {}) for _ in range(8)]
+        assert checked.wait(60)
+        for _ in range(20):  # Longer than a health check may take.
+            client.call("GET", "/quick")
+            time.sleep(0.1)
+        over.set()
+        assert [it.result() for it in calls] == [{}] * 8
+        assert paths.count("/slow") == 8
+        assert paths.count("/health") < 4

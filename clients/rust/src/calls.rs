@@ -201,12 +201,23 @@ impl Client {
         &self,
         beats: &HeartbeatRequest,
     ) -> Result<Answer<HeartbeatResponse>, ClientError> {
+        self.heartbeat_of(beats.node_id.as_ref(), || beats.items.clone(), beats.wait_ms).await
+    }
+
+    /// Like [`Client::heartbeat`], but lists the leases for each attempt, because any may have been lost since the last.
+    async fn heartbeat_of(
+        &self,
+        worker: Option<&WorkerId>,
+        items: impl Fn() -> Vec<Beat> + Send + Sync,
+        wait_ms: Option<u64>,
+    ) -> Result<Answer<HeartbeatResponse>, ClientError> {
         let render = |wait: Duration| {
-            let wait_ms = beats.wait_ms.map(|_| milliseconds(wait));
-            let body = json(&HeartbeatRequest { wait_ms, ..beats.clone() });
+            let wait_ms = wait_ms.map(|_| milliseconds(wait));
+            let body =
+                json(&HeartbeatRequest { node_id: worker.cloned(), items: items(), wait_ms });
             PreparedRequest { path: "/work/heartbeat".into(), body }
         };
-        let wait = Duration::from_millis(beats.wait_ms.unwrap_or(0));
+        let wait = Duration::from_millis(wait_ms.unwrap_or(0));
         self.once(Method::POST, wait, RetryPolicy::UntilDeadline, &render).await
     }
 
@@ -220,18 +231,17 @@ impl Client {
         items: Vec<Beat>,
         wait: Duration,
     ) -> Option<HeartbeatResponse> {
-        self.try_news(worker, items, wait).await.ok()
+        self.try_news(worker, || items.clone(), wait).await.ok()
     }
 
     pub(super) async fn try_news(
         &self,
         worker: &WorkerId,
-        items: Vec<Beat>,
+        items: impl Fn() -> Vec<Beat> + Send + Sync,
         wait: Duration,
     ) -> Result<HeartbeatResponse, ClientError> {
         let (wait, begun) = (wait.min(NEWS_WITHIN), Instant::now());
-        let (node_id, wait_ms) = (Some(worker.clone()), Some(milliseconds(wait)));
-        let response = self.heartbeat(&HeartbeatRequest { node_id, items, wait_ms }).await;
+        let response = self.heartbeat_of(Some(worker), items, Some(milliseconds(wait))).await;
         let pause = match &response {
             Ok(response) if response.value.lost.as_ref().is_some_and(|lost| !lost.is_empty()) => {
                 None

@@ -1,6 +1,9 @@
 //! Connections for programs that write their requests themselves.
 
-use std::{slice, time::Duration};
+use std::{
+    slice,
+    time::{Duration, Instant},
+};
 
 use hyper::{
     Uri,
@@ -51,9 +54,11 @@ impl Dialer {
         let server = format!("{scheme}://{authority}/").parse::<Uri>();
         let server = server.map_err(|problem| format!("{authority}: {problem}"))?;
         names::resolve_names(slice::from_ref(&server), LOOK_UP_TIMEOUT).await?;
+        let began = Instant::now();
         let dialled = self.connector.clone().call(server).await;
         dialled.map_err(|error| {
-            tls_error(&*error, self.pin.as_deref()).unwrap_or_else(|| innermost(&*error))
+            tls_error(&*error, self.pin.as_deref(), began.elapsed())
+                .unwrap_or_else(|| innermost(&*error))
         })
     }
 }

@@ -233,7 +233,8 @@ impl LeasesInner {
         loop {
             self.until(|table| table.needs_news().then_some(Duration::ZERO)).await;
             let begun = now();
-            let items = self.change(LeaseTable::all);
+            self.change(LeaseTable::note_call);
+            let items = || self.table().all();
             match self.client().try_news(&self.worker, items, NEWS_WITHIN).await {
                 Ok(news) => self.note(&news, begun),
                 Err(error) if error.is_unauthorized() => {

@@ -1,6 +1,6 @@
 //! The reasons why a server isn't trusted, and how to fix them.
 
-use std::{error::Error, io};
+use std::{error::Error, io, time::Duration};
 
 use rustls::{AlertDescription, CertificateError, Error as TlsError, pki_types::UnixTime};
 
@@ -8,16 +8,27 @@ use crate::trust::NAME_END;
 
 /// The mean length of a year.
 const SECONDS_A_YEAR: u64 = 31_556_952;
+/// A proxy that doesn't know a name closes the connection sooner than this. An overloaded server does so later.
+const PROXY_CLOSES_WITHIN: Duration = Duration::from_secs(1);
 
 /// The TLS error that prevented a connection, as a text that follows the address. `pin` is that of the
-/// token, if it decides which servers are trusted.
-pub(super) fn tls_error(error: &(dyn Error + 'static), pin: Option<&str>) -> Option<String> {
+/// token, if it decides which servers are trusted. The attempt has lasted for `took`.
+pub(super) fn tls_error(
+    error: &(dyn Error + 'static),
+    pin: Option<&str>,
+    took: Duration,
+) -> Option<String> {
     let Some(problem) = causes(error).find_map(|cause| cause.downcast_ref::<TlsError>()) else {
         let mut kinds =
             causes(error).filter_map(|cause| Some(cause.downcast_ref::<io::Error>()?.kind()));
         let is_closed = kinds.any(|kind| {
             matches!(kind, io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset)
         });
+        if is_closed && took > PROXY_CLOSES_WITHIN {
+            return Some(
+                "it had no time for the TLS handshake, so it is probably overloaded".to_owned(),
+            );
+        }
         return pin
             .filter(|_| is_closed)
             .map(|pin| format!("it closed the connection when TLS began. {}", through_proxy(pin)));
@@ -136,9 +147,18 @@ fn causes<'error>(
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
+
+    fn tls_error(error: &io::Error, pin: Option<&str>) -> Option<String> {
+        super::tls_error(error, pin, Duration::ZERO)
+    }
+
+    #[test]
+    fn a_connection_that_is_closed_late_is_blamed_on_overload() {
+        let closed = io::Error::from(io::ErrorKind::ConnectionReset);
+        let problem = super::tls_error(&closed, Some("pin"), Duration::from_secs(5)).unwrap();
+        assert!(problem.contains("overloaded") && !problem.contains("proxy"), "{problem}");
+    }
 
     #[test]
     fn a_clock_that_is_far_off_is_named() {

@@ -698,11 +698,12 @@ impl Transport {
     ) -> Result<Response<Incoming>, AttemptOutcome> {
         let link: Arc<TokenConnections> =
             request.extensions_mut().remove().expect("`request` has added it");
+        let began = Instant::now();
         let response = link.http.request(request).await;
         self.servers.note_role(server_index, response.as_ref().ok().and_then(Role::of));
         response.map_err(|error| {
-            let problem =
-                tls_error(&error, self.trust.pinned(link.pin())).filter(|_| error.is_connect());
+            let problem = tls_error(&error, self.trust.pinned(link.pin()), began.elapsed())
+                .filter(|_| error.is_connect());
             let cause = problem.unwrap_or_else(|| innermost(&error));
             let reason = format!("{}: {cause}", self.servers.server(server_index).authority());
             if error.is_connect() {

@@ -221,7 +221,7 @@ export class Heartbeater {
     const isSoon = (lease: Lease): boolean => dueAt(lease) - now < (lease.leaseMs * RENEW_FRACTION) / 2;
     const due = Array.from(this.#leases.values()).filter(isSoon).slice(0, ITEMS_MAX);
     const sentProgress = due.map((lease) => lease.progress);
-    const response = await this.#heartbeat(due);
+    const response = await this.#heartbeat(() => due);
     // A progress that no server takes costs nobody a lease: the next heartbeat goes without.
     const isSpoilt = response?.refused !== undefined && sentProgress.some((progress) => progress !== undefined);
     due.forEach((lease, index) => {
@@ -242,14 +242,16 @@ export class Heartbeater {
     this.#isWatching = true;
     const now = (this.#watchedAt = performance.now());
     // A job that completes meanwhile would end the poll at once.
-    const isLong = ({ heldAt, runState }: Lease): boolean => heldAt + LONG_POLL_AFTER / 2 <= now && !(runState && runStateAt(runState) === RunState.Over);
-    const held = leases.filter(isLong).slice(0, ITEMS_MAX);
+    const isLong = ({ heldAt, runState }: Lease, at = now): boolean => heldAt + LONG_POLL_AFTER / 2 <= at && !(runState && runStateAt(runState) === RunState.Over);
+    let held = leases.filter((lease) => isLong(lease)).slice(0, ITEMS_MAX);
     for (const lease of leases) lease.checkAt = isLong(lease) ? Infinity : now + LONG_POLL_AFTER;
     const waitsMs = Math.floor(Math.min(LONG_POLL_MAX, ...leases.map(({ leaseMs }) => leaseMs * RENEW_FRACTION)));
     // Should no response come, there is time left for another heartbeat. This call carries no progress, which must not wait for it.
     for (const lease of held) if (!lease.progress) lease.notBefore = now + lease.leaseMs * RENEW_FRACTION * 1.3;
     this.#plan();
-    const response = await this.#heartbeat(held, waitsMs);
+    // Any job may have been lost since an earlier attempt.
+    const listAgain = (): Lease[] => (held = Array.from(this.#leases.values()).filter((lease) => isLong(lease, performance.now())).slice(0, ITEMS_MAX));
+    const response = await this.#heartbeat((attempt) => (attempt === 0 ? held : listAgain()), waitsMs);
     this.#onPollSent();
     for (const lease of held) lease.notBefore = 0;
     const count = this.#leases.size;
@@ -316,22 +318,23 @@ export class Heartbeater {
   }
 
   /** Extends leases; `undefined` when no server responds. */
-  async #heartbeat(leases: Lease[], waitsMs?: number): Promise<HeartbeatResponse | undefined> {
-    const items = leases.map(({ id, token, progress }) => ({
-      work_id: id, token, ...(progress && waitsMs === undefined && { progress: progress.value }),
-    }));
-    const body = JSON.stringify({ node_id: this.#settings.nodeId, items, wait_ms: waitsMs });
+  async #heartbeat(leases: (attempt: number) => Lease[], waitsMs?: number): Promise<HeartbeatResponse | undefined> {
+    const itemOf = ({ id, token, progress }: Lease): object => ({ work_id: id, token, ...(progress && waitsMs === undefined && { progress: progress.value }) });
+    const body = (attempt: number): string => JSON.stringify({ node_id: this.#settings.nodeId, items: leases(attempt).map(itemOf), wait_ms: waitsMs });
     const response = await this.#call("POST", "/work/heartbeat", body, [200, 400, 413], waitsMs);
     return response && (response.status === 200 ? { items: [], ...(JSON.parse(response.body) as object) } : { items: [], refused: fieldOf(response) });
   }
 
   /** Asks each server once, until one responds with JSON and one of these statuses; `undefined` when none does. */
-  async #call(method: string, path: string, body: string, statuses: number[], waitsMs = 0): Promise<HttpResponse | undefined> {
+  async #call(
+    method: string, path: string, body: string | ((attempt: number) => string), statuses: number[], waitsMs = 0,
+  ): Promise<HttpResponse | undefined> {
     const { servers, access } = this.#settings;
-    for (const server of [...servers]) {
+    for (const [attempt, server] of [...servers].entries()) {
       try {
         const signal = AbortSignal.any([this.#closing.signal, AbortSignal.timeout(RESPONSE_TIMEOUT + waitsMs)]);
-        const response = await this.#sendRequest(server + path, method, body, access, signal, waitsMs > 0 ? this.#onPollSent : undefined);
+        const text = typeof body === "string" ? body : body(attempt);
+        const response = await this.#sendRequest(server + path, method, text, access, signal, waitsMs > 0 ? this.#onPollSent : undefined);
         if (statuses.includes(response.status) && JSON.parse(response.body)) return response;
       } catch {
         // The next one is tried.

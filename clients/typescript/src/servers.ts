@@ -35,6 +35,8 @@ interface Server {
   respondedAt: number;
   /** The role in its last response; `undefined` after a failure. */
   role: Role | undefined;
+  /** The running health check, which all calls share. */
+  check?: Promise<boolean> | undefined;
 }
 
 /** What a client was given of its access; the rest is in the environment. */
@@ -133,7 +135,7 @@ export class ServerPool {
       const mayBypass = waitsMs === 0 && deadline - stopwatch.elapsedMs >= TIME_LEFT_MIN;
       const server = (mayBypass ? this.#leaderOf(current, path) : undefined) ?? current;
       const follower = server === current ? undefined : current;
-      let isUnavailable = false;
+      let [isUnavailable, pauseMin] = [false, 0];
       causes.delete(server);
       try {
         const send = (): Promise<HttpResponse> => this.#sendRequest(server, follower, method, path, body, stopwatch, deadline, signal);
@@ -158,7 +160,8 @@ export class ServerPool {
         isUnavailable = SERVER_UNAVAILABLE.includes(error.code);
         if (isUnavailable) server.failedAt = performance.now();
         else causes.set(server, error);
-        wait = Math.max(wait, Number(error.details["retry_after_ms"] ?? 0));
+        pauseMin = Number(error.details["retry_after_ms"] ?? 0);
+        wait = Math.max(wait, pauseMin);
       } catch (error) {
         if (error instanceof NotSentError) signal?.throwIfAborted();
         if (error instanceof QuorateError || signal?.aborted) throw error;
@@ -187,7 +190,7 @@ export class ServerPool {
         outageAt = Infinity;
         onOutage?.(this.#failure(last, false, stopwatch));
       }
-      if (!movesOn) await stopwatch.pause(wait, signal);
+      if (!movesOn) await stopwatch.pause(Math.max((wait * (1 + Math.random())) / 2, pauseMin), signal);
       wait = Math.min(wait * 2, BACKOFF_MAX);
     }
   }
@@ -303,6 +306,11 @@ export class ServerPool {
   /** Asks for its health, unless it has said something since. */
   async #isAlive(server: Server, quiet: number): Promise<boolean> {
     if (performance.now() - server.respondedAt < quiet) return true;
+    return (server.check ??= this.#checkHealth(server).finally(() => { server.check = undefined; }));
+  }
+
+  /** Whether a server responds to a health check, or to anything else meanwhile. */
+  async #checkHealth(server: Server): Promise<boolean> {
     const [timeout, begun] = [this.#healthTimeout, performance.now()];
     const signal = AbortSignal.timeout(timeout);
     try {
@@ -310,7 +318,7 @@ export class ServerPool {
       this.#noteRoundTrip(performance.now() - begun);
     } catch {
       if (signal.aborted) this.#healthTimeout = Math.min(2 * timeout, HEALTH_CHECK_TIMEOUT_MAX);
-      return false;
+      return server.respondedAt > begun;
     }
     server.respondedAt = performance.now();
     return true;

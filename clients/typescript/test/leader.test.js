@@ -95,3 +95,17 @@ for (const [kind, intervalMs] of [["responsive", 45], ["silent", 1000]]) {
     assert.ok(follower.probes <= 2 + (performance.now() - begun) / intervalMs, `${follower.probes} probes`);
   });
 }
+
+test("waiting calls share a health check, and stay while the server responds", async (t) => {
+  const [first, second] = [await member(t, "n2"), await member(t, "n1")];
+  const client = new Client({ addresses: [first.address, second.address], accessToken: "plain" });
+  const held = [];
+  Object.assign(first, { ignoresProbes: true, fault: (say) => (held.length < 8 ? held.push(say) : say(200, {})) });
+  const calls = Array.from({ length: 8 }, () => client.call("POST", "/slow", {}));
+  while (first.probes === 0 || held.length < 8) await sleep(5);
+  // Longer than a health check may take.
+  for (let call = 0; call < 10; call += 1) await Promise.all([client.call("POST", "/quick", {}), sleep(100)]);
+  for (const say of held) say(200, {});
+  await Promise.all(calls);
+  assert.deepEqual([second.writes, first.probes < 4], [0, true]);
+});

@@ -35,6 +35,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
+from itertools import count
 from typing import IO, Any
 from urllib.parse import quote
 
@@ -430,12 +431,26 @@ class Heartbeater:
     def _extend(self, connection: HeartbeatConnection, leases: list[_Lease], more: Message, waits: float = 0) -> bool:
         """Send a heartbeat, and take note of what is lost. `False`: the server doesn't know such calls."""
         now = monotonic()
-        # A waiting call has no progress: if it is cut and repeated, it would overwrite newer progress.
-        items: list[Message] = [
-            {"work_id": it.job, "token": it.token, **({"progress": it.progress} if it.has_progress and not waits else {})}
-            for it in leases
-        ]
-        response = connection.call("/work/heartbeat", {"node_id": self._node_id, "items": items, **more}, waits)
+        attempts = count()
+
+        def listed() -> list[Message]:
+            # A waiting call has no progress: if it is cut and repeated, it would overwrite newer progress.
+            return [
+                {"work_id": it.job, "token": it.token, **({"progress": it.progress} if it.has_progress and not waits else {})}
+                for it in leases
+            ]
+
+        items = listed()
+
+        def body() -> Message:
+            if waits and next(attempts):
+                # Any job may have been lost since the last attempt.
+                with self._changed:
+                    leases[:] = self._long_leases()
+                items[:] = listed()
+            return {"node_id": self._node_id, "items": items, **more}
+
+        response = connection.call("/work/heartbeat", body, waits)
         lost: list[tuple[int, str]] = []
         with self._changed:
             if response is None or response[0] != 200:

@@ -6,6 +6,7 @@ import http.client
 import json
 import socket
 import ssl
+from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass
 from typing import Any
@@ -19,6 +20,9 @@ from ._version import USER_AGENT
 
 #: How long a server has for its response, s.
 _RESPONSE_TIMEOUT = 2.0
+
+#: A request's JSON, or a function that returns it for each attempt. With a body the method is POST, else GET.
+Body = dict[str, Any] | Callable[[], dict[str, Any]] | None
 
 
 @dataclass
@@ -44,20 +48,16 @@ class HeartbeatConnection:
         #: When the request was sent whose response is awaited; infinite without one.
         self.sent_at = float("inf")
 
-    def call(self, path: str, body: dict[str, Any] | None = None, waits: float = 0) -> tuple[int, dict[str, Any]] | None:
-        """Ask each server once, again if the token was replaced, and return a status with its response; `None` for none.
-
-        With a body the method is POST, else GET.
-        """
-        text = "" if body is None else json.dumps(body)
+    def call(self, path: str, body: Body = None, waits: float = 0) -> tuple[int, dict[str, Any]] | None:
+        """Ask each server once, again if the token was replaced, and return a status with its response; `None` for none."""
         self._resolver.refresh()
-        response = self._try_each(path, text, waits)
+        response = self._try_each(path, body, waits)
         is_refused = response is not None and response[0] in REFUSALS
         if (response is None or is_refused) and self._access.token.renew(self._token, is_refused=is_refused):
-            return self._try_each(path, text, waits)
+            return self._try_each(path, body, waits)
         return response
 
-    def _try_each(self, path: str, body: str, waits: float) -> tuple[int, dict[str, Any]] | None:
+    def _try_each(self, path: str, body: Body, waits: float) -> tuple[int, dict[str, Any]] | None:
         for _ in range(len(self._servers)):
             with suppress(OSError, http.client.HTTPException, ValueError):
                 response = self._request(self._servers[0].path + path, body, waits)
@@ -69,7 +69,7 @@ class HeartbeatConnection:
             self._servers.append(self._servers.pop(0))
         return None
 
-    def _request(self, path: str, body: str, waits: float) -> http.client.HTTPResponse:
+    def _request(self, path: str, body: Body, waits: float) -> http.client.HTTPResponse:
         # After `Connection: close` there is no socket. Servers and proxies also close idle connections without a word.
         if self._connection is not None and self._connection.sock is not None and self._token == self._access.token.current:
             with suppress(ConnectionError, ssl.SSLError):
@@ -81,10 +81,11 @@ class HeartbeatConnection:
         self._connection = self._connect(self._servers[0])
         return self._send(self._connection, path, body, waits)
 
-    def _send(self, connection: http.client.HTTPConnection, path: str, body: str, waits: float) -> http.client.HTTPResponse:
+    def _send(self, connection: http.client.HTTPConnection, path: str, body: Body, waits: float) -> http.client.HTTPResponse:
         connection.sock.settimeout(_RESPONSE_TIMEOUT + waits)
         headers = {"User-Agent": USER_AGENT} | ({"Authorization": f"Bearer {self._token}"} if self._token else {})
-        connection.request("POST" if body else "GET", path, body or None, headers)
+        text = None if body is None else json.dumps(body() if callable(body) else body)
+        connection.request("POST" if text else "GET", path, text, headers)
         self.sent_at = monotonic()
         try:
             return connection.getresponse()

@@ -10,10 +10,12 @@ import json
 import os
 import re
 import ssl
+import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from copy import copy
 from dataclasses import dataclass
+from random import SystemRandom
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -131,6 +133,8 @@ class _Server:
         # By the pin of the token. A new token must not use a connection in clear, or one that another CA verified.
         self._idle: dict[str, list[Connection]] = {}
         self.responded_at = self.failed_at = float("-inf")
+        #: Held by the call that checks its health, and when the last such check found it silent.
+        self.checking, self.silent_at = threading.Lock(), float("-inf")
         #: The role in its last response; `None` after a failure.
         self.role: Role | None = None
         #: When a connection last failed, for which pin, and why.
@@ -311,7 +315,7 @@ class ServerPool:
             follower = None
             if is_job_write and (leader := await self._leader_of(server, token, deadline)):
                 server, follower = leader, server
-            is_unavailable = False
+            is_unavailable, asked_at, pause_min = False, monotonic(), 0.0
             handshake = _CONNECT_TIMEOUT if self._has_another(server) else _HANDSHAKE_TIMEOUT
             handshake = ASK_TIMEOUT if follower else min(handshake, max(deadline - monotonic(), _FIRST_CONNECT_TIMEOUT))
             try:
@@ -321,7 +325,9 @@ class ServerPool:
                 # A busy program may fail to connect in time, while the server serves its other calls.
                 was_reached |= isinstance(error, HandshakeError) or server.responded_at > begun
                 wrong |= {server.url} if isinstance(error, WrongServerError) else set()
-                server.note_failure()
+                # A server that is only slow has a free connection by now. Another server would need a new one.
+                if not (isinstance(error, HandshakeError) and server.responded_at > asked_at and not follower):
+                    server.note_failure()
                 if follower:
                     continue
             else:
@@ -362,7 +368,8 @@ class ServerPool:
                     is_unavailable = refusal.code in _SERVER_UNAVAILABLE
                     if is_unavailable:
                         server.note_failure()
-                    backoff = max(backoff, float(refusal.details.get("retry_after_ms", 0)) / 1000)
+                    pause_min = float(refusal.details.get("retry_after_ms", 0)) / 1000
+                    backoff = max(backoff, pause_min)
             if isinstance(last, OSError):
                 self._resolver.refresh(has_failed=True, is_awaited=not self._has_another(server))
                 # A server cuts the calls of a revoked token, and the new token may name another CA.
@@ -374,7 +381,8 @@ class ServerPool:
                 is_resolving, resolved_at, backoff = True, monotonic(), _BACKOFF_MIN if isinstance(last, OSError) else backoff
                 wrong.clear()
             limit = deadline if was_reached or is_resolving else min(deadline, resolved_at + self._settings.patience)
-            pause = 0 if is_unavailable and self._has_another(server) else backoff
+            pause = max(SystemRandom().uniform(backoff / 2, backoff), pause_min)
+            pause = 0 if is_unavailable and self._has_another(server) else pause
             if monotonic() + max(pause, _BACKOFF_MIN) > limit or (len(wrong) == len(self._servers) and not is_resolving):
                 raise self._failure(last, was_sent, begun)
             # A long poll retries for most of a minute before it raises.
@@ -444,7 +452,7 @@ class ServerPool:
     ) -> Response:
         """Wait for a response for as long as the server lives. `follower` is the server that the request bypasses."""
         role = (server.role or follower.role) if follower else None
-        quiet, watched_until = _HEALTH_CHECK_AFTER, monotonic() + _HEALTH_CHECK_AFTER
+        quiet, sent_at = _HEALTH_CHECK_AFTER, monotonic()
         pause = WATCH_INTERVAL if follower else quiet
         try:
             connection.send_request(request)
@@ -454,20 +462,32 @@ class ServerPool:
                 if follower and role:
                     # A leader that is cut off from its cluster still passes health checks.
                     await self._check_leader(role, follower, token)
-                    if monotonic() < watched_until:
+                    if monotonic() < sent_at + _HEALTH_CHECK_AFTER:
                         continue
-                if self._has_another(server) and not await self._is_alive(server, token, quiet):
+                if not self._has_another(server) or monotonic() - server.responded_at < quiet:
+                    pause = quiet = _HEALTH_CHECK_INTERVAL
+                elif server.silent_at > max(sent_at, server.responded_at):
                     raise TimeoutError(f"{server.url} stopped responding")
-                pause = quiet = _HEALTH_CHECK_INTERVAL
+                else:
+                    # The response may arrive meanwhile, so the next round decides.
+                    pause = 0 if await self._check_health(server, token) else WATCH_INTERVAL
         except BaseException:
             connection.close()
             raise
         server.keep(connection, token, response)
         return response
 
-    async def _is_alive(self, server: _Server, token: Secret, quiet: float) -> bool:
-        """Ask for its health, unless it has said something since."""
-        return monotonic() - server.responded_at < quiet or await self._probe(server, token)
+    async def _check_health(self, server: _Server, token: Secret) -> bool:
+        """Note if a server fails a health check, and responds to nothing else. Return `False` if another call is checking."""
+        if not server.checking.acquire(blocking=False):
+            return False
+        try:
+            asked_at = monotonic()
+            if not await self._probe(server, token) and server.responded_at < asked_at:
+                server.silent_at = monotonic()
+        finally:
+            server.checking.release()
+        return True
 
     async def _probe(self, server: _Server, token: Secret, *, is_for_role: bool = False) -> bool:
         """Return whether a server responds, and refresh its role. `/ready` fails at a leader that is shutting down."""

@@ -175,10 +175,14 @@ impl LeaseTable {
 
     /// A heartbeat for each lease, for a call that waits for news. A job that was lost before the call ends it at once.
     /// The leases stay due, because the response to such a call may come too late to rely on.
-    pub(super) fn all(&mut self) -> Vec<Beat> {
-        (self.has_claimed, self.has_called) = (false, true);
+    pub(super) fn all(&self) -> Vec<Beat> {
         let beat = |(token, kept): (&Token, &LeaseEntry)| kept.beat(*token, self.extended_to, None);
         self.kept.iter().take(BATCH_ITEMS_MAX).map(beat).collect()
+    }
+
+    /// Notes that a call for news begins.
+    pub(super) fn note_call(&mut self) {
+        (self.has_claimed, self.has_called) = (false, true);
     }
 
     /// Updates the leases after a response to a request that was sent at `asked`.
@@ -366,6 +370,7 @@ mod tests {
         assert!(!table.needs_news());
         table.expect_jobs();
         assert!(table.needs_news() && !table.has_called());
+        table.note_call();
         assert!(table.all().is_empty() && !table.needs_news() && table.has_called());
         table.hold(&work((1, 3_000)), NOW);
         assert!(table.all().len() == 1 && table.needs_news());

@@ -79,7 +79,7 @@ const send: Platform["sendRequest"] = async (address, method, body, { accessToke
   const headers: http.OutgoingHttpHeaders = { "Content-Length": Buffer.byteLength(body), "User-Agent": USER_AGENT };
   if (accessToken !== undefined) headers["Authorization"] = `Bearer ${accessToken}`;
   return new Promise<HttpResponse>((resolve, reject) => {
-    let isConnected = false;
+    let [isConnected, connectingAt] = [false, 0];
     // Passing the URL and the signal to `request` would cost a fifth of a call's CPU time.
     const options: https.RequestOptions = { protocol: url.protocol, hostname, port, path, method, headers, agent, lookup: lookupFor(isSecure) };
     // Otherwise the agent derives a name for TLS on each request, even without TLS.
@@ -95,14 +95,16 @@ const send: Platform["sendRequest"] = async (address, method, body, { accessToke
     });
     request.on("socket", (socket) => {
       isConnected = !socket.connecting;
-      if (!isConnected) whenConnected(socket, url, () => { isConnected = true; });
+      if (isConnected) return;
+      connectingAt = performance.now();
+      whenConnected(socket, url, () => { isConnected = true; });
     });
     request.on("error", (error: NodeJS.ErrnoException) => {
       const isDistrusted = Boolean((request.socket as Partial<TLSSocket> | null)?.authorizationError);
       if (error.code?.startsWith("HPE_")) reject(new WrongServerError(`${url.href} doesn't speak HTTP: is this the peer port?`));
       else if (isConnected) reject(error);
       else if (isDistrusted) certificateError(url, error, pin).then(reject, reject);
-      else reject(connectionFailure(url, error, pin));
+      else reject(connectionFailure(url, error, pin, performance.now() - connectingAt));
     });
     const abort = (): void => {
       request.destroy(Object.assign(new Error("The operation was aborted", { cause: signal.reason }), { name: "AbortError", code: "ABORT_ERR" }));

@@ -45,8 +45,9 @@ export function agentPinning(pin: string, url: URL, signal: RequestSignal): Agen
 }
 
 async function findAuthority(pin: string, url: URL): Promise<Agent> {
+  const begun = performance.now();
   const chain = await chainOf(url, nameOf(pin)).catch((error: unknown) => {
-    throw connectionFailure(url, error as Error, pin);
+    throw connectionFailure(url, error as Error, pin, performance.now() - begun);
   });
   const ca = chain.find(({ raw }) => pinOf(raw) === pin);
   if (ca === undefined) throw new WrongServerError(`${url.origin}: ${withoutPin(chain)}`);
@@ -90,7 +91,7 @@ function chainOf(url: URL, name: string): Promise<X509Certificate[]> {
 }
 
 /** Says why no connection came about, apart from the certificate. `pin` is the pin that the connection was to check. */
-export function connectionFailure(url: URL, error: NodeJS.ErrnoException, pin: string | undefined): Error {
+export function connectionFailure(url: URL, error: NodeJS.ErrnoException, pin: string | undefined, tookMs: number): Error {
   if (error.name === "AbortError") return new NotSentError(`no connection: ${String(error.cause)}`);
   if (/wrong.version.number|packet.length.too.long/i.test(error.message)) {
     const cause = "it may be a server without the cluster key, or a proxy's HTTP port";
@@ -99,6 +100,8 @@ export function connectionFailure(url: URL, error: NodeJS.ErrnoException, pin: s
   // Node has no message for a name whose addresses all failed.
   const tried = error instanceof AggregateError ? (error.errors as Error[]).map(({ message }) => message) : [];
   const reason = /SSL routines:[^:]*:([^:]+)/.exec(error.message)?.[1] ?? (error.message || tried.join(", ") || String(error.code));
+  // A balancer closes at once.
+  if (error.code === "ECONNRESET" && tookMs > 1000) return new NotSentError("the server had no time for the TLS handshake: it is probably overloaded");
   const isOfName = pin !== undefined && /unrecognized name|before secure TLS/.test(reason);
   return new NotSentError(isOfName ? `${reason}. A balancer that chooses by name (SNI) must pass ${nameOf(pin)} on` : reason);
 }
