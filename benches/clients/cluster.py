@@ -58,10 +58,10 @@ def built_typescript(client: Path) -> Path:
 
 
 @functools.cache
-def built_go() -> str:
-    """Build `worker.go`, and return the program."""
-    program = ROOT / "target" / "clients" / "go-worker"
-    subprocess.run(["go", "build", "-o", program, HERE / "worker.go"], cwd=ROOT / "clients" / "go", check=True)
+def built_go(name: str = "worker") -> str:
+    """Build a Go file beside this one, and return the program."""
+    program = ROOT / "target" / "clients" / f"go-{name}"
+    subprocess.run(["go", "build", "-o", program, HERE / f"{name}.go"], cwd=ROOT / "clients" / "go", check=True)
     return str(program)
 
 
@@ -123,19 +123,20 @@ class Cluster:
         """The environment of a client."""
         return {"QUEUE_ADDR": self.address} | ({"QUEUE_ACCESS_TOKEN": self.token} if self.token else {})
 
-    def _operate(self, *words: str) -> str:
+    def operate(self, *words: str) -> str:
+        """Run `queue` as the operator, and return its output."""
         return subprocess.check_output([self._program, *words], env=self._environment, text=True, timeout=60)
 
     def __enter__(self) -> Self:
         try:
             if self._is_closed:
-                self._operate("keygen", "--cluster", str(self.folder / "key"))
+                self.operate("keygen", "--cluster", str(self.folder / "key"))
                 self._environment["QUEUE_CLUSTER_KEY_FILE"] = str(self.folder / "key")
             for voter in self._numbers:
                 self.start(voter)
             if self._is_closed:
-                self.authority.write_text(self._operate("ca"))
-                self.token = self._operate("token", "create", "bench", "--scope", "admin").strip()
+                self.authority.write_text(self.operate("ca"))
+                self.token = self.operate("token", "create", "bench", "--scope", "admin").strip()
             leader = wait_until(self.leader, "no leader")
             # Clients up to 0.5 use their first address, and a request costs more through a follower.
             addresses = self.address.split(",")
@@ -200,9 +201,13 @@ class Cluster:
             time.sleep(1)
         print(file=sys.stderr)
 
+    def pids(self) -> list[int]:
+        """Return the process ids of the running voters."""
+        return [voter.pid for voter in self._voters.values()]
+
     def processor_seconds(self) -> float:
         """Return the processor time that the running voters have used."""
-        fields = (Path(f"/proc/{voter.pid}/stat").read_text().split() for voter in self._voters.values())
+        fields = (Path(f"/proc/{pid}/stat").read_text().split() for pid in self.pids())
         return sum(int(it[13]) + int(it[14]) for it in fields) / os.sysconf("SC_CLK_TCK")
 
     def leader(self) -> int | None:

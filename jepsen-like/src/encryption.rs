@@ -14,7 +14,7 @@ use tokio_rustls::{
     TlsConnector,
     client::TlsStream,
     rustls::{
-        ClientConfig, RootCertStore,
+        ClientConfig, ClientConnection, RootCertStore,
         crypto::ring,
         pki_types::{CertificateDer, ServerName, pem::PemObject as _},
     },
@@ -81,6 +81,18 @@ impl TlsClient {
     /// How many calls got a response.
     pub(crate) fn calls(&self) -> u64 {
         self.calls.load(Ordering::Relaxed)
+    }
+
+    /// The first bytes of a handshake.
+    pub(crate) fn hello(&self) -> Vec<u8> {
+        let connection =
+            ClientConnection::new(Arc::clone(self.connector.config()), self.name.clone());
+        let mut hello = Vec::new();
+        connection
+            .expect("the settings work")
+            .write_tls(&mut hello)
+            .expect("a vector takes everything");
+        hello
     }
 
     pub(crate) async fn begin(&self, stream: TcpStream) -> std::io::Result<TlsStream<TcpStream>> {

@@ -4,7 +4,7 @@ use clap::ValueEnum;
 
 use super::{
     FaultParams, NodeOrWorkerFault, StartedFault, auto_join, bit_flip, clock, disk, dns, full_disk,
-    gossip, impaired, loss, lost_data, nodes, partitions, stale, stall, voters, worker,
+    gossip, impaired, load, loss, lost_data, nodes, partitions, stale, stall, voters, worker,
 };
 use crate::{cluster::Cluster, doctor::Capability, exit::RunError, network::DnsHealth};
 
@@ -85,6 +85,10 @@ pub(crate) enum FaultClass {
     LargePacketLoss,
     /// A node loses its directory, and joins by itself despite a partition. Only when named.
     AutoJoin,
+    /// A node gets a burst of new connections while workers reconnect to it. Only when named.
+    Burst,
+    /// The same, while the node runs only a tenth of the time. Only when named.
+    CpuShort,
 }
 
 impl FaultClass {
@@ -97,6 +101,7 @@ impl FaultClass {
     pub(crate) const fn is_scripted(self) -> bool {
         self.loses_data()
             || matches!(self, Self::HungFsync | Self::LargePacketLoss | Self::AutoJoin)
+            || matches!(self, Self::Burst | Self::CpuShort)
     }
 
     /// Whether a node returns with less than it had synced.
@@ -125,7 +130,9 @@ impl FaultClass {
             | Self::BitFlip
             | Self::LostLogTail
             | Self::DeletedLog
-            | Self::Rollback => Capability::Signals,
+            | Self::Rollback
+            | Self::Burst
+            | Self::CpuShort => Capability::Signals,
             Self::HungFsync => Capability::Preload,
             Self::Clock | Self::DiskSlow | Self::DiskError | Self::Power => Capability::TestBuild,
             Self::DiskFull => Capability::Mounts,
@@ -160,7 +167,9 @@ impl FaultClass {
             | Self::DiskFull
             | Self::Power
             | Self::BitFlip
-            | Self::HungFsync => 1,
+            | Self::HungFsync
+            | Self::Burst
+            | Self::CpuShort => 1,
             Self::Bridge
             | Self::DnsSlow
             | Self::DnsDown
@@ -219,6 +228,8 @@ impl FaultClass {
             Self::HungFsync => stall::hang_fsync(cluster, params),
             Self::LargePacketLoss => stall::lose_large_packets(cluster, params),
             Self::AutoJoin => auto_join::begin(cluster, params),
+            Self::Burst => load::begin(cluster, params, false),
+            Self::CpuShort => load::begin(cluster, params, true),
         }
     }
 }

@@ -21,6 +21,7 @@ mod forgery;
 mod full_disk;
 mod gossip;
 mod impaired;
+mod load;
 mod loss;
 mod lost_data;
 mod member;
