@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 )
 
 // While this many requests with adds are in flight to a server, the next one fills. A larger one would delay small jobs.
@@ -14,6 +15,9 @@ const addsInFlightMax, addsPerRequestMax, addBytesMax = 3, 128, 256 << 10
 // An addQueue combines the concurrent adds to one server. They share only single attempts, so each call keeps its own
 // retries, deadline and error.
 type addQueue struct {
+	// stuckAfter is when a request no longer counts as in flight, because its connection may be dead.
+	stuckAfter time.Duration
+
 	mu      sync.Mutex
 	waiting []*add
 	senders int
@@ -74,7 +78,7 @@ func (c *Client) combine(ctx context.Context, s *server, token string, job []byt
 // mayConcernOneJob reports whether the rejection of a whole request may be due to its size, or to one of its jobs.
 func mayConcernOneJob(sent bool, err error) bool {
 	e := rejection(err)
-	return e.Applied == "no" && !e.Retryable && e.Code != "unauthorized" || errors.Is(err, errForeign) && !sent
+	return e.Applied == "no" && !e.Retryable && e.Code != "unauthorized" || errors.Is(err, errForeign) && !errors.Is(err, errBusyProxy) && !sent
 }
 
 // push reports whether the caller must start a sender.
@@ -128,10 +132,14 @@ func (q *addQueue) take() (ctx context.Context, adds []*add) {
 
 func (c *Client) sendWaiting(q *addQueue, s *server) {
 	for ctx, adds := q.take(); len(adds) > 0; ctx, adds = q.take() {
+		successor := time.AfterFunc(q.stuckAfter, func() { c.sendWaiting(q, s) })
 		c.sendAdds(ctx, s, adds)
 		adds[0].batch.cancel()
 		for _, a := range adds {
 			close(a.done)
+		}
+		if !successor.Stop() {
+			return
 		}
 	}
 }

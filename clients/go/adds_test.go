@@ -69,6 +69,7 @@ func TestConcurrentAddsShareRequestsButNoOutcomes(t *testing.T) {
 	}
 	client, task := connect(t, Config{Addrs: []string{server.URL}, Tags: tags}), NewTask[string, any]("t")
 	queue, outcomes := client.adds[client.servers.all[0]], map[string]chan error{}
+	queue.stuckAfter = time.Hour
 	add := func(ctx context.Context, id, queueName string, bytes int) {
 		outcome, count := make(chan error, 1), len(outcomes)+1
 		outcomes[id] = outcome
@@ -121,6 +122,25 @@ func TestConcurrentAddsShareRequestsButNoOutcomes(t *testing.T) {
 	defer mu.Unlock()
 	if _, isSent := seen["unsent"]; isSent || !seen["ok7"] || slices.Max(sizes) != addsPerRequestMax || len(outcomes["full0"]) > 0 {
 		t.Errorf("got requests with %v jobs: %v", sizes, seen)
+	}
+}
+
+func TestDeadConnectionsDoNotBlockOtherAdds(t *testing.T) {
+	var requests atomic.Int32
+	client := connect(t, Config{Addrs: []string{serve(t, func(w http.ResponseWriter, r *http.Request) {
+		if respondToAdds(w, r); requests.Add(1) <= addsInFlightMax {
+			<-r.Context().Done()
+		}
+	}).URL}, Timeout: time.Minute})
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	defer cancel()
+	task := NewTask[int, any]("t")
+	for i := range int32(addsInFlightMax) {
+		go task.Add(ctx, client, 1)
+		until(t, "the add is sent", func() bool { return requests.Load() > i })
+	}
+	if _, err := task.Add(ctx, client, 1); err != nil {
+		t.Error(err)
 	}
 }
 

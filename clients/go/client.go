@@ -81,7 +81,7 @@ func (c *Client) withOwnConnections() *Client {
 	copied := *c
 	copied.resolver, copied.adds = newResolver(c.servers, c.resolver), map[*server]*addQueue{}
 	for _, s := range c.servers.all {
-		copied.adds[s] = &addQueue{}
+		copied.adds[s] = &addQueue{stuckAfter: time.Second}
 	}
 	if copied.transport = c.config.Transport; copied.transport == nil {
 		// This is HTTP/1.1, so a closed connection tells the server that its request was abandoned.

@@ -1,6 +1,7 @@
 package quorate
 
 import (
+	"context"
 	"net/http"
 	"regexp"
 	"time"
@@ -11,6 +12,8 @@ const (
 	searchAfterWrites = 16
 	// The pause between two searches for the same leader doubles between these bounds.
 	searchPauseMin, searchPauseMax = 5 * time.Second, 10 * time.Minute
+	// askTimeout is how long a server may take to say who leads. A more distant leader isn't called directly.
+	askTimeout = 100 * time.Millisecond
 	// directTimeMin is the time that a call needs to return from a silent leader to the follower.
 	directTimeMin = 2 * time.Second
 )
@@ -70,9 +73,16 @@ func (c *Client) leaderOf(follower *server) (*server, string) {
 	if l.search.countWrite(own.leader) {
 		for _, s := range l.all {
 			if isUsable(s) {
-				c.probe(s)
+				go c.askRole(s)
 			}
 		}
 	}
 	return nil, ""
+}
+
+// askRole refreshes a server's role. /ready fails at a leader that is shutting down.
+func (c *Client) askRole(s *server) {
+	ctx, cancel := context.WithTimeout(c.resolver.ctx, askTimeout)
+	defer cancel()
+	_, _, _ = c.roundTrip(ctx, s, c.access.token(), request{method: http.MethodGet, path: "/ready"}, nil)
 }

@@ -27,6 +27,9 @@ const (
 // errForeign marks a response that didn't come from Quorate, such as a proxy's error page.
 var errForeign = errors.New("not a Quorate response")
 
+// errBusyProxy is such a response that asks the client to slow down.
+var errBusyProxy = fmt.Errorf("%w", errForeign)
+
 // fields is a JSON object.
 type fields = map[string]any
 
@@ -76,6 +79,7 @@ func (c *Client) call(ctx context.Context, req request, out any) error {
 				to = route{leader, to.server, name}
 			}
 		}
+		askedAt := uptime()
 		sent, err := c.attempt(ctx, to, token, req, body, timeout, out)
 		if err == nil {
 			return nil
@@ -100,6 +104,8 @@ func (c *Client) call(ctx context.Context, req request, out any) error {
 			return err
 		case ctx.Err() != nil && sent && req.wait > 0 && req.method == http.MethodGet:
 			return ctx.Err() // The server was right to hold the request.
+		case !sent && refusal.Code == "" && time.Duration(to.respondedAt.Load()) > askedAt+healthCheckInterval && !isForeign:
+			// The server is only slow, and has a free connection by now. Another server would need a new one.
 		case refusal.Code == "" || refusal.Applied == "unknown" ||
 			refusal.Code == "no_leader" || refusal.Code == "not_ready" || refusal.Code == "shutting_down":
 			if !errors.Is(ctx.Err(), context.Canceled) {
@@ -121,7 +127,7 @@ func (c *Client) call(ctx context.Context, req request, out any) error {
 		}
 		if !movesOn {
 			asked, _ := refusal.Details["retry_after_ms"].(float64)
-			pause, backoff = max(backoff/2+rand.N(backoff/2), time.Duration(asked)*time.Millisecond), min(2*backoff, backoffMax)
+			pause, backoff = max(backoff/2+rand.N(backoff/2), time.Duration(asked*(1+rand.Float64()/4))*time.Millisecond), min(2*backoff, backoffMax)
 		}
 		if time.Since(begun)+pause >= limit && (!movesOn || time.Since(begun) >= retryFor) {
 			break
@@ -199,8 +205,12 @@ func (c *Client) exchange(ctx context.Context, s *server, token string, req requ
 	case status == http.StatusRequestEntityTooLarge:
 		return true, &APIError{Code: "payload_too_large", Message: "a proxy rejected the request as too large", Applied: "no"}
 	}
+	foreign := errForeign
+	if status == http.StatusTooManyRequests || status == http.StatusRequestTimeout {
+		foreign = errBusyProxy
+	}
 	// A proxy's page may repeat the request's headers. Unless it has refused the request, it may have forwarded it.
-	return status < 300 || status >= 500, fmt.Errorf("quorate: %s returned HTTP %d, which is %w: %.200s", s.host, status, errForeign, c.access.mask(string(data)))
+	return status < 300 || status >= 500, fmt.Errorf("quorate: %s returned HTTP %d, which is %w: %.200s", s.host, status, foreign, c.access.mask(string(data)))
 }
 
 func (c *Client) roundTrip(ctx context.Context, s *server, token string, req request, body []byte) (int, []byte, error) {

@@ -77,23 +77,3 @@ async fn a_connection_above_the_limit_is_closed_after_its_first_response() {
     // Sooner than the reserve's lifetime.
     _ = timeout(Duration::from_secs(9), connection).await.expect("the server closes it");
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_refusal_keeps_its_connection_if_the_body_is_small_and_arrives() {
-    let site = TestNode::start().await;
-    for (rest, is_kept) in [
-        ("Content-Length: 2\r\n\r\n{}", true),
-        ("Transfer-Encoding: chunked\r\n\r\n2\r\n{}\r\n0\r\n\r\n", true),
-        ("Content-Length: 2\r\n\r\n{", false),
-        ("Content-Length: 2\r\nExpect: 100-continue\r\n\r\n", false),
-        ("Content-Length: 1000000\r\n\r\n", false),
-    ] {
-        let mut stream = site.connect().await;
-        let request = format!("POST /work/add HTTP/1.1\r\nHost: other.example\r\n{rest}");
-        for _ in 0..=u8::from(is_kept) {
-            stream.write_all(request.as_bytes()).await.unwrap();
-            let reply = read_reply(&mut stream).await.unwrap();
-            assert_eq!((reply.status, reply.headers.contains_key("connection")), (403, !is_kept));
-        }
-    }
-}

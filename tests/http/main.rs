@@ -33,6 +33,7 @@ mod longpoll;
 mod metrics;
 mod next;
 mod openapi;
+mod overload;
 mod overview;
 mod peers;
 mod placement;

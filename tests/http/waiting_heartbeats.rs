@@ -158,6 +158,27 @@ async fn a_silent_workers_job_moves_only_when_every_server_is_calm() {
     assert!(busy_at.elapsed() >= Duration::from_secs(3));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn deaths_that_are_far_apart_in_a_long_burst_are_no_storm() {
+    let site = TestNode::start().await;
+    for (worker, busy_seconds) in [("w1", 0), ("w2", 6), ("w3", 0)] {
+        site.add(json!({"work_id": worker, "lease_ms": 3_600_000})).await;
+        let held = site.call("/work/claim", json!({"node_id": worker})).await["work"].take();
+        let mut waiting = attend_as(&site, worker, &[&held]).await;
+        until_it_waits(&site, &mut waiting, &held).await;
+        site.handle.note_busy();
+        drop(waiting);
+        for _ in 0..busy_seconds {
+            sleep(Duration::from_secs(1)).await;
+            site.handle.note_busy();
+        }
+    }
+    for job in ["w1", "w2", "w3"] {
+        site.job_when(job, "state", json!("pending")).await;
+    }
+}
+
 // Situation: the connection of a waiting heartbeat ends, and the worker calls another node. Claim: it keeps its job,
 // even if that call only ends another job.
 #[tokio::test(flavor = "multi_thread")]

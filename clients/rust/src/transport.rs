@@ -232,7 +232,7 @@ impl Transport {
             };
             // A server whose name was still being looked up may not have been tried.
             let is_timed_out = is_timed_out && (history.has_responded() || !was_resolving);
-            let rest = jittered(pause).max(history.retry_after);
+            let rest = jittered(pause).max(history.retry_after + jittered(history.retry_after / 4));
             if is_timed_out || Instant::now() + rest >= deadline {
                 return Err(self.end(history));
             }

@@ -250,12 +250,16 @@ export class Heartbeater {
     for (const lease of held) if (!lease.progress) lease.notBefore = now + lease.leaseMs * RENEW_FRACTION * 1.3;
     this.#plan();
     // Any job may have been lost since an earlier attempt.
-    const listAgain = (): Lease[] => (held = Array.from(this.#leases.values()).filter((lease) => isLong(lease, performance.now())).slice(0, ITEMS_MAX));
+    let askedAt = now;
+    const listAgain = (): Lease[] => {
+      askedAt = performance.now();
+      return (held = Array.from(this.#leases.values()).filter((lease) => isLong(lease, askedAt)).slice(0, ITEMS_MAX));
+    };
     const response = await this.#heartbeat((attempt) => (attempt === 0 ? held : listAgain()), waitsMs);
     this.#onPollSent();
     for (const lease of held) lease.notBefore = 0;
     const count = this.#leases.size;
-    this.#note(held, response, now);
+    this.#note(held, response, askedAt);
     for (const leaseStatus of response?.lost ?? []) this.#lose(leaseStatus);
     // Servers that stop make it return at once. After news, a worker doesn't pause: it could die unnoticed meanwhile.
     const hasNews = this.#leases.size < count;

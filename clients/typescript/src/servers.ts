@@ -136,6 +136,7 @@ export class ServerPool {
       const server = (mayBypass ? this.#leaderOf(current, path) : undefined) ?? current;
       const follower = server === current ? undefined : current;
       let [isUnavailable, pauseMin] = [false, 0];
+      const askedAt = performance.now();
       causes.delete(server);
       try {
         const send = (): Promise<HttpResponse> => this.#sendRequest(server, follower, method, path, body, stopwatch, deadline, signal);
@@ -166,8 +167,9 @@ export class ServerPool {
         if (error instanceof NotSentError) signal?.throwIfAborted();
         if (error instanceof QuorateError || signal?.aborted) throw error;
         last = error;
-        server.failedAt = performance.now();
-        server.role = undefined;
+        // A server that is only slow has a free connection by now. Another server would need a new one.
+        const isSlow = error instanceof NotSentError && server.respondedAt > askedAt + HEALTH_CHECK_INTERVAL;
+        if (!isSlow) [server.failedAt, server.role] = [performance.now(), undefined];
         this.#resolver.refresh(true);
         if (error instanceof WrongServerError) wrongServers.add(server);
         else if (!(error instanceof NotSentError)) wasSent = wasReached = true;
@@ -190,7 +192,7 @@ export class ServerPool {
         outageAt = Infinity;
         onOutage?.(this.#failure(last, false, stopwatch));
       }
-      if (!movesOn) await stopwatch.pause(Math.max((wait * (1 + Math.random())) / 2, pauseMin), signal);
+      if (!movesOn) await stopwatch.pause(Math.max((wait * (1 + Math.random())) / 2, pauseMin * (1 + Math.random() / 4)), signal);
       wait = Math.min(wait * 2, BACKOFF_MAX);
     }
   }

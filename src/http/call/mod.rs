@@ -16,5 +16,7 @@ pub(crate) use audited::{AuditDetails, AuditPolicy};
 pub(crate) use body::RequestBody;
 pub(crate) use local::{BackupCall, OperatorCall, check_local};
 pub(crate) use queue_scope::{all_queues_needed, allows_restricted_tokens, foreign_queue, no_job};
-pub(crate) use request::{AdmittedRequest, Call, FromRequest, HOLD_MS_MAX, consistency};
+pub(crate) use request::{
+    AdmittedRequest, Call, FromRequest, HOLD_MS_MAX, TurnAfterBody, consistency,
+};
 pub(crate) use route::{ResponseContent, Route, SchemaOf};

@@ -23,7 +23,7 @@ use crate::{
         },
         shared::{Caller, ServerState},
     },
-    node::Consistency,
+    node::{Consistency, Unavailable},
     queue::{Action, Command, InvalidName, JobId, Operation, Outcome, RequestId, Rev, State},
     wire::{AddRequest, ApiError, Code, CompleteRequest, Freshness, percent_decoded},
 };
@@ -48,6 +48,10 @@ pub(crate) struct AdmittedRequest {
     /// Takes the parts of the request that the audit shows, if it shows any.
     pub(crate) details: Option<Arc<AuditDetails>>,
 }
+
+/// Marks a request that waits for its turn once its body is read. Over HTTP/2, an unread body would block other streams.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct TurnAfterBody;
 
 /// The argument of a handler, built from an arrival. If that fails, the failure is the response.
 pub(crate) trait FromRequest: Sized {
@@ -88,7 +92,8 @@ impl FromRequest for AdmittedRequest {
 
 impl FromRequest for Call {
     async fn of(arrival: AdmittedRequest) -> Result<Self, Failure> {
-        let AdmittedRequest { request, parameter, server, activity, caller, details, .. } = arrival;
+        let AdmittedRequest { request, parameter, server, activity, peer, caller, details } =
+            arrival;
         let (parts, body) = request.into_parts();
         let takes_body = !matches!(parts.method, Method::GET | Method::HEAD);
         let encoding = if takes_body { ContentEncoding::of(&parts.headers) } else { Ok(None) };
@@ -103,6 +108,11 @@ impl FromRequest for Call {
             server.rate_limits.add_bytes(&caller, parts.uri.path(), more_bytes);
         }
         let body = if takes_body { body } else { Bytes::new() };
+        if parts.extensions.get::<TurnAfterBody>().is_some() {
+            let _counted = body::counted(body.clone(), server.budget.permit(caller.id()))?;
+            let turn = server.turns.add(peer.from, caller.id(), body.len() as u64).await;
+            turn.map_err(Unavailable::NotApplied)?;
+        }
         if let Some(details) = details {
             details.read(&body);
         }

@@ -25,7 +25,7 @@ use crate::{
     http::{
         answer::{self, Failure, Response, X_QUEUE_REV},
         api::{RouteMatch, Router},
-        call::{AdmittedRequest, AuditPolicy, RequestBody, Route},
+        call::{AdmittedRequest, AuditPolicy, RequestBody, Route, TurnAfterBody},
         connection::{
             Activity, ConnectionAddresses, TrackedBody, host, is_passed_on, without_port,
         },
@@ -93,9 +93,8 @@ impl Dispatcher {
         slot: &SlotKind,
         request: Request<Incoming>,
     ) -> hyper::Response<TrackedBody> {
-        let (method, came_at) = (request.method().clone(), Instant::now());
-        let version = request.version();
-        let request_bytes = request.body().size_hint().lower();
+        let (method, version) = (request.method().clone(), request.version());
+        let (request_bytes, came_at) = (request.body().size_hint().lower(), Instant::now());
         let (is_probe, mut is_last) = (is_probe(&request), slot.reserved().is_some());
         let mut request = request.map(|body| RequestBody::new(body, version, &self.server.limits));
         let in_flight = activity.begin(version);
@@ -127,7 +126,9 @@ impl Dispatcher {
             if is_last && !is_probe {
                 return Err(refuse(self.server.connection_limit.refusal_of_caller().into()));
             }
-            if found.route.takes_turns {
+            if found.route.takes_turns && version >= Version::HTTP_2 {
+                request.extensions_mut().insert(TurnAfterBody);
+            } else if found.route.takes_turns {
                 let turn = self.server.turns.add(from, caller.id(), request_bytes).await;
                 turn.map_err(|reason| refuse(Unavailable::NotApplied(reason).into()))?;
             }

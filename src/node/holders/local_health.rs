@@ -17,7 +17,7 @@ const BUSY_FOR: Duration = Duration::from_secs(3);
 /// A task that runs this much too late shows that the node is stalled.
 pub(super) const STALLED: Duration = Duration::from_millis(100);
 
-/// Remembers when this node last kept a caller waiting.
+/// Remembers when a node last kept a caller waiting.
 #[derive(Debug, Default)]
 pub(in crate::node) struct LocalHealth(Mutex<Option<Instant>>);
 
@@ -32,8 +32,15 @@ impl LocalHealth {
         let began = Instant::now();
         // The task queues behind the requests that were read, and yields to those that have arrived.
         _ = timeout(STALLED, runtime.spawn(yield_now())).await;
-        let busy_at = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        began.elapsed() >= STALLED || busy_at.is_some_and(|at| at.elapsed() < BUSY_FOR)
+        began.elapsed() >= STALLED || self.was_busy()
+    }
+
+    /// Whether a caller was kept waiting recently.
+    pub(super) fn was_busy(&self) -> bool {
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .is_some_and(|at| at.elapsed() < BUSY_FOR)
     }
 }
 

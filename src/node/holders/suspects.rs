@@ -118,7 +118,9 @@ pub(in crate::node) struct Hearing {
 struct AwaitedWorker {
     /// When this node was last asked to listen.
     since: Instant,
-    /// The revision at that time.
+    /// When it was first asked to, if the worker has been silent since.
+    missed_at: Instant,
+    /// The revision at the last such request.
     rev: Rev,
     /// Whether the worker has made contact since then.
     is_heard: bool,
@@ -133,6 +135,8 @@ pub(in crate::node) struct SuspectWorkers {
     claims: Arc<WaitingWorkers>,
     gossip: Option<Gossip>,
     pub(in crate::node) local_health: LocalHealth,
+    /// When another node last reported that it is busy.
+    peer_health: LocalHealth,
     suspects: Mutex<BTreeMap<WorkerId, Suspicion>>,
     is_suspicious: Notify,
     /// The workers that this node listens for.
@@ -154,6 +158,7 @@ impl SuspectWorkers {
             claims: Arc::clone(claims),
             gossip,
             local_health: LocalHealth::default(),
+            peer_health: LocalHealth::default(),
             suspects: Mutex::default(),
             is_suspicious: Notify::new(),
             awaited: Mutex::default(),
@@ -315,9 +320,11 @@ impl SuspectWorkers {
         let mut awaited = self.awaited();
         for worker in workers.iter().take(SUSPECTS_MAX) {
             let responded_at = awaited.get(worker).and_then(|earlier| earlier.responded_at);
+            let silent = awaited.get(worker).filter(|earlier| !earlier.is_heard);
+            let missed_at = silent.map_or(now, |earlier| earlier.missed_at);
             awaited.insert(
                 worker.clone(),
-                AwaitedWorker { since: now, rev, is_heard: false, responded_at },
+                AwaitedWorker { since: now, missed_at, rev, is_heard: false, responded_at },
             );
             self.shared.observers.losses().respond(worker);
         }
@@ -395,7 +402,9 @@ impl SuspectWorkers {
                 return;
             }
             let workers: Vec<WorkerId> = suspects.keys().cloned().collect();
-            let is_cut_off = suspects.values().any(|(sign, _)| *sign == SuspicionReason::CutOff);
+            let is_cut_off = suspects.values().any(|(sign, since)| {
+                *sign == SuspicionReason::CutOff && since.elapsed() < SILENCE_OF_MANY
+            });
             let least = if is_cut_off { SILENCE_OF_MANY } else { SILENCE };
             let silence = workers.iter().map(|it| self.silence_of(it)).fold(least, Duration::max);
             let Some((hearing, rev)) = self.ask_about(&workers, silence).await else { return };
@@ -445,7 +454,13 @@ impl SuspectWorkers {
         let awaited = self.awaited();
         // A claim that was under way may have been granted after the worker disappeared.
         let since = awaited.get(worker).map_or(0, |own| granted.min(own.rev.0));
-        awaited.values().filter(|it| !it.is_heard && it.rev.0 >= since).count()
+        // The checks of a long burst keep workers here that disappeared far apart.
+        let own_at = awaited.get(worker).map(|own| own.missed_at);
+        let is_near = |at: Instant| own_at.is_none_or(|own| own.max(at) - own.min(at) <= TOGETHER);
+        awaited
+            .values()
+            .filter(|it| !it.is_heard && it.rev.0 >= since && is_near(it.missed_at))
+            .count()
     }
 
     /// Lets every node listen for these workers for a while. Returns the reports of all nodes, and the revision up to which
@@ -512,8 +527,16 @@ impl SuspectWorkers {
                 let request = Request::HearingOf { workers: workers.to_vec() }.encode();
                 response = peers.ask(&peer, request, ASK_TIMEOUT).await;
             }
-            all.is_unsure |= matches!(response, Ok(Response::BusyHearing(_)))
-                || response == Err(NoResponse::Lost) && self.is_alive(&peer.label);
+            all.is_unsure |= match response {
+                Ok(Response::BusyHearing(_)) => {
+                    self.peer_health.note_busy();
+                    true
+                }
+                Ok(_) => false,
+                // The timeout allows only for the distance of voters.
+                Err(NoResponse::Lost) if votes(peer.id) && self.may_live(&peer.label) => true,
+                Err(_) => self.peer_health.was_busy(),
+            };
             if let Ok(Response::Hearing(report) | Response::BusyHearing(report)) = response {
                 answered += usize::from(votes(peer.id));
                 all.report.add(&report);
@@ -522,10 +545,10 @@ impl SuspectWorkers {
         (all.is_unsure || answered > status.voters.len() / 2).then_some(all)
     }
 
-    /// Whether gossip reaches this node. If it then doesn't respond in time, it is busy rather than dead.
-    fn is_alive(&self, label: &str) -> bool {
+    /// Whether gossip doesn't report this node as down. If it doesn't respond in time, it may then only be busy.
+    fn may_live(&self, label: &str) -> bool {
         let mut members = self.gossip.iter().flat_map(Gossip::members);
-        members.any(|it| it.name == label && it.state == MemberState::Alive)
+        members.any(|it| it.name == label && it.state != MemberState::Down)
     }
 
     /// Ends the leases that a worker was granted up to this revision. Each counts as a failed attempt, unless it saved

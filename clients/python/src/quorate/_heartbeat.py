@@ -35,7 +35,6 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from itertools import count
 from typing import IO, Any
 from urllib.parse import quote
 
@@ -431,23 +430,21 @@ class Heartbeater:
     def _extend(self, connection: HeartbeatConnection, leases: list[_Lease], more: Message, waits: float = 0) -> bool:
         """Send a heartbeat, and take note of what is lost. `False`: the server doesn't know such calls."""
         now = monotonic()
-        attempts = count()
+        items: list[Message] = [{}] * len(leases)
+        is_repeated = False
 
-        def listed() -> list[Message]:
+        def body() -> Message:
+            nonlocal now, leases, items, is_repeated
+            if waits and is_repeated:
+                # Any job may have been lost since the last attempt.
+                with self._changed:
+                    now, leases = monotonic(), self._long_leases()
             # A waiting call has no progress: if it is cut and repeated, it would overwrite newer progress.
-            return [
+            items = [
                 {"work_id": it.job, "token": it.token, **({"progress": it.progress} if it.has_progress and not waits else {})}
                 for it in leases
             ]
-
-        items = listed()
-
-        def body() -> Message:
-            if waits and next(attempts):
-                # Any job may have been lost since the last attempt.
-                with self._changed:
-                    leases[:] = self._long_leases()
-                items[:] = listed()
+            is_repeated = True
             return {"node_id": self._node_id, "items": items, **more}
 
         response = connection.call("/work/heartbeat", body, waits)

@@ -381,7 +381,7 @@ class ServerPool:
                 is_resolving, resolved_at, backoff = True, monotonic(), _BACKOFF_MIN if isinstance(last, OSError) else backoff
                 wrong.clear()
             limit = deadline if was_reached or is_resolving else min(deadline, resolved_at + self._settings.patience)
-            pause = max(SystemRandom().uniform(backoff / 2, backoff), pause_min)
+            pause = SystemRandom().uniform(max(backoff / 2, pause_min), max(backoff, pause_min * 1.25))
             pause = 0 if is_unavailable and self._has_another(server) else pause
             if monotonic() + max(pause, _BACKOFF_MIN) > limit or (len(wrong) == len(self._servers) and not is_resolving):
                 raise self._failure(last, was_sent, begun)
