@@ -235,10 +235,9 @@ def _failover(rig: Rig) -> None:
 def _waiting_heartbeat(rig: Rig) -> None:
     """Keep a waiting heartbeat open."""
 
-    def on_request(request: Message) -> None:
-        if request.calls("heartbeat") and json.loads(request.body).get("wait_ms"):
-            rig.proxy.on_request = lambda _: None
-            rig.call("POST /work/fail", work_id="b", token=rig.get("b")["token"], retry=False)
+    def on_response(request: Message, response: Message) -> None:
+        if request.calls("heartbeat") and json.loads(response.body).get("lost"):
+            raise ConnectionError  # The next heartbeat reports the loss only if it lists the job.
 
     rig.add("a", "sleep", {"seconds": 100})
     rig.add("b", "sleep", {"seconds": 100})
@@ -246,8 +245,8 @@ def _waiting_heartbeat(rig: Rig) -> None:
     rig.printed("start a")
     rig.printed("start b")
     time.sleep(2)
-    rig.proxy.on_request = on_request  # The job `b` is lost between two waiting heartbeats.
-    rig.proxy.disconnect()
+    rig.proxy.on_response = on_response
+    rig.call("POST /work/cancel", work_id="b")
     rig.printed("stop b", 4)
     time.sleep(1)
     os.killpg(rig.worker.pid, signal.SIGKILL)
