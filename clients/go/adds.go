@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// While this many requests with adds are in flight to a server, the next one fills. A larger one would delay small jobs.
+// While this many requests with adds are in flight to a server, the next one fills. A full one leaves at once, so that no
+// caller waits behind the jobs of others. A larger one would delay small jobs.
 const addsInFlightMax, addsPerRequestMax, addBytesMax = 3, 128, 256 << 10
 
 // An addQueue combines the concurrent adds to one server. They share only single attempts, so each call keeps its own
@@ -18,9 +19,10 @@ type addQueue struct {
 	// stuckAfter is when a request no longer counts as in flight, because its connection may be dead.
 	stuckAfter time.Duration
 
-	mu      sync.Mutex
-	waiting []*add
-	senders int
+	mu sync.Mutex
+	// waiting is the next request, and bytes the size of its jobs.
+	waiting        []*add
+	bytes, senders int
 }
 
 // An add is one attempt to enqueue one job.
@@ -39,8 +41,10 @@ type add struct {
 
 // An addBatch is a request in flight. The last of its callers cancels it.
 type addBatch struct {
-	size, callers int
-	cancel        context.CancelFunc
+	adds    []*add
+	callers int
+	ctx     context.Context
+	cancel  context.CancelFunc
 }
 
 // addResult is an item of a response to POST /work/add_batch.
@@ -55,7 +59,11 @@ func (c *Client) combine(ctx context.Context, s *server, token string, job []byt
 	a, isAlone := &add{ctx: ctx, token: token, job: job, done: make(chan struct{})}, len(job) > addBytesMax
 	if !isAlone {
 		q := c.adds[s]
-		if q.push(a) {
+		full, needsSender := q.push(a)
+		if full != nil {
+			go c.sendBatch(s, full)
+		}
+		if needsSender {
 			go c.sendWaiting(q, s)
 		}
 		select {
@@ -66,7 +74,7 @@ func (c *Client) combine(ctx context.Context, s *server, token string, job []byt
 			}
 			<-a.done
 		}
-		isAlone = a.batch.size > 1 && a.result.Code == "" && mayConcernOneJob(a.sent, a.err)
+		isAlone = len(a.batch.adds) > 1 && a.result.Code == "" && mayConcernOneJob(a.sent, a.err)
 	}
 	if isAlone {
 		c.sendAdds(ctx, s, []*add{a})
@@ -81,15 +89,18 @@ func mayConcernOneJob(sent bool, err error) bool {
 	return e.Applied == "no" && !e.Retryable && e.Code != "unauthorized" || errors.Is(err, errForeign) && !errors.Is(err, errBusyProxy) && !sent
 }
 
-// push reports whether the caller must start a sender.
-func (q *addQueue) push(a *add) bool {
+// push puts an add into the next request. If it doesn't fit, push returns the earlier adds, which the caller must send.
+func (q *addQueue) push(a *add) (full *addBatch, needsSender bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.waiting = append(q.waiting, a); q.senders == addsInFlightMax {
-		return false
+	if n := len(q.waiting); n == addsPerRequestMax || q.bytes+len(a.job) > addBytesMax || n > 0 && q.waiting[0].token != a.token {
+		full = q.seal()
 	}
-	q.senders++
-	return true
+	q.waiting, q.bytes = append(q.waiting, a), q.bytes+len(a.job)
+	if needsSender = q.senders < addsInFlightMax; needsSender {
+		q.senders++
+	}
+	return full, needsSender
 }
 
 // leave gives up an add whose context has ended.
@@ -105,42 +116,48 @@ func (q *addQueue) leave(a *add) (isTaken, isLast bool) {
 	return true, a.batch.callers == 0
 }
 
-// take returns the adds of the next request, and its context. Without adds, the sender must end.
-func (q *addQueue) take() (ctx context.Context, adds []*add) {
+// take returns the next request. Without one, the sender must end.
+func (q *addQueue) take() *addBatch {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	batch := &addBatch{}
-	for size := 0; len(q.waiting) > 0 && len(adds) < addsPerRequestMax; q.waiting[0], q.waiting = nil, q.waiting[1:] {
-		if a := q.waiting[0]; a.ctx.Err() == nil {
-			if size += len(a.job); size > addBytesMax || len(adds) > 0 && a.token != adds[0].token {
-				break
-			}
-			a.batch, adds = batch, append(adds, a)
-		}
-	}
-	if len(adds) == 0 {
+	batch := q.seal()
+	if batch == nil {
 		q.senders--
-		return nil, nil
 	}
-	if ctx = context.Background(); len(adds) == 1 {
+	return batch
+}
+
+// seal turns the waiting adds into a request, unless all their callers have left.
+func (q *addQueue) seal() *addBatch {
+	adds := slices.DeleteFunc(q.waiting, func(a *add) bool { return a.ctx.Err() != nil })
+	if q.waiting, q.bytes = nil, 0; len(adds) == 0 {
+		return nil
+	}
+	batch, ctx := &addBatch{adds: adds, callers: len(adds)}, context.Background()
+	if len(adds) == 1 {
 		ctx = context.WithoutCancel(adds[0].ctx) // Config.Transport may read its values.
 	}
-	ctx, batch.cancel = context.WithCancel(ctx)
-	batch.size, batch.callers = len(adds), len(adds)
-	return ctx, adds
+	batch.ctx, batch.cancel = context.WithCancel(ctx)
+	for _, a := range adds {
+		a.batch = batch
+	}
+	return batch
 }
 
 func (c *Client) sendWaiting(q *addQueue, s *server) {
-	for ctx, adds := q.take(); len(adds) > 0; ctx, adds = q.take() {
+	for batch := q.take(); batch != nil; batch = q.take() {
 		successor := time.AfterFunc(q.stuckAfter, func() { c.sendWaiting(q, s) })
-		c.sendAdds(ctx, s, adds)
-		adds[0].batch.cancel()
-		for _, a := range adds {
-			close(a.done)
-		}
-		if !successor.Stop() {
+		if c.sendBatch(s, batch); !successor.Stop() {
 			return
 		}
+	}
+}
+
+func (c *Client) sendBatch(s *server, batch *addBatch) {
+	c.sendAdds(batch.ctx, s, batch.adds)
+	batch.cancel()
+	for _, a := range batch.adds {
+		close(a.done)
 	}
 }
 

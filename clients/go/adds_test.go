@@ -47,12 +47,14 @@ func respondToAdds(w http.ResponseWriter, r *http.Request) (jobs []jobSpec) {
 
 func TestConcurrentAddsShareRequestsButNoOutcomes(t *testing.T) {
 	var mu sync.Mutex
-	var inFlight atomic.Int32
+	var arrived atomic.Int32
 	var sizes []int
 	seen, open := map[string]bool{}, make(chan struct{})
 	server := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		inFlight.Add(1)
+		body, _ := io.ReadAll(r.Body)
+		arrived.Add(int32(strings.Count(string(body), `"caller"`)))
 		<-open
+		r.Body = io.NopCloser(strings.NewReader(string(body)))
 		jobs := respondToAdds(w, r)
 		mu.Lock()
 		defer mu.Unlock()
@@ -83,7 +85,7 @@ func TestConcurrentAddsShareRequestsButNoOutcomes(t *testing.T) {
 		until(t, "the add waits", func() bool {
 			queue.mu.Lock()
 			defer queue.mu.Unlock()
-			return int(inFlight.Load()) == min(count, addsInFlightMax) && len(queue.waiting) == max(count-addsInFlightMax, 0)
+			return int(arrived.Load())+len(queue.waiting) == count && (count > addsInFlightMax || len(queue.waiting) == 0)
 		})
 	}
 	full, giveUp := context.WithCancel(context.Background())
@@ -107,6 +109,9 @@ func TestConcurrentAddsShareRequestsButNoOutcomes(t *testing.T) {
 			errors.Is(err, context.Canceled) != isCancelled || errors.Is(err, ErrOutcomeUnknown) != isUnknown {
 			t.Errorf("%s: got %v", id, err)
 		}
+	}
+	if n := len(queue.waiting); n != 4 {
+		t.Errorf("%d adds wait, although the requests before them are full", n)
 	}
 	cancelUnsent()
 	check("unsent", "", true, false)
