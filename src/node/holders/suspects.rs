@@ -408,6 +408,15 @@ impl SuspectWorkers {
             let least = if is_cut_off { SILENCE_OF_MANY } else { SILENCE };
             let silence = workers.iter().map(|it| self.silence_of(it)).fold(least, Duration::max);
             let Some((hearing, rev)) = self.ask_about(&workers, silence).await else { return };
+            let is_new = |(_, since): &Suspicion| since.elapsed() < silence * 2;
+            let mut heard = suspects.values().zip(&hearing.report.heard);
+            if hearing.is_unsure
+                && heard.any(|it| is_new(it.0) && *it.1 != WorkerLiveness::Something)
+            {
+                tracing::info!(
+                    "a worker is silent, but its jobs stay leased while a server is busy"
+                );
+            }
             let mut gone = Vec::new();
             for ((worker, suspicion), heard) in
                 mem::take(&mut suspects).into_iter().zip(hearing.report.heard)

@@ -110,7 +110,8 @@ impl DeadWorkerReaper {
                     return this.sessions.verdict_on(&worker, session)
                         == Some(SessionDownVote::Asked);
                 }
-                tracing::info!(%worker, session, "a worker is down: its jobs go to other workers");
+                let reason = "gossip doesn't reach it, and no server hears from it";
+                tracing::info!(%worker, session, reason, "a worker is down: its jobs go to other workers");
                 let down =
                     EncodedCommands::one(&Command::WorkerDown(WorkerDown { worker, session }));
                 let done = this.requests.carry_out(down, Instant::now() + COMMIT_TIMEOUT);
