@@ -14,7 +14,7 @@ use crate::{HARNESS_ERROR, VALID, VIOLATED, say, seeds::has_panicked};
 const IS_PLANTED: bool = false;
 
 /// What is planted.
-const MUTANTS: [(&str, &str); 32] = [
+const MUTANTS: [(&str, &str); 31] = [
     ("M2", "the log is not synced"),
     ("M3", "a vote is not written"),
     ("M4", "a read asks nobody whether it is the present"),
@@ -27,7 +27,6 @@ const MUTANTS: [(&str, &str); 32] = [
     ("M12", "a snapshot forgets which calls were made"),
     ("M15", "a delay is forgotten"),
     ("M18", "a voter whose disk was lost comes back as the same voter"),
-    ("M19", "an answer confirms a leader since a later request of the same log id"),
     ("M29", "a worker gets the payload of another job"),
     ("M30", "a snapshot is kept before its payloads are synced"),
     ("M33", "a damaged payload stops the server"),

@@ -9,7 +9,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use openraft::{
     OptionalSend,
     entry::RaftEntry,
@@ -18,7 +17,7 @@ use openraft::{
 use serde::de::DeserializeOwned;
 use tokio::{
     sync::{Notify, oneshot},
-    time::sleep,
+    time::{Instant, sleep},
 };
 
 use crate::{
@@ -44,6 +43,10 @@ const COMMIT_DELAY: Duration = Duration::from_millis(50);
 /// The time between two fsyncs of `log-end` while the log is written, and after how many such pauses an idle disk is probed.
 const END_SYNC_PAUSE: Duration = Duration::from_secs(1);
 const PROBE_AFTER_PAUSES: u32 = 9;
+/// A disk that has completed nothing for this long is hung. Until then it is only slow, and the other voters wait for it.
+pub(crate) const HUNG_AFTER: Duration = Duration::from_secs(10);
+/// The longest time that an election gets for its next step after a slow vote.
+const VOTE_GRACE_MAX: Duration = Duration::from_millis(500);
 
 /// The log. Clones share it.
 #[derive(Debug, Clone)]
@@ -61,6 +64,10 @@ pub(crate) struct LogStore {
 struct LogMetadata {
     /// The last saved vote.
     vote: Option<Vote>,
+    /// See [`LogStore::is_voting`].
+    voting_until: Option<Instant>,
+    /// The progress at which writes were last seen waiting for the disk, and since when.
+    waiting: Option<(u64, Instant)>,
     /// The last saved commit. After a restart it may be older than the real one.
     committed: Option<LogId>,
     /// Whether `committed` still has to be written to the log.
@@ -97,9 +104,9 @@ impl LogStore {
         let marks = LogMetadata {
             vote: decode_mark::<layout::Vote>(recovered.vote.as_ref())?.map(Vote::from),
             committed: decode_mark::<layout::LogId>(recovered.committed.as_ref())?.map(LogId::from),
-            is_committed_news: false,
             last: last.map(|entry| entry.log_id()).or(purged),
             purged,
+            ..LogMetadata::default()
         };
         history.on_vote(marks.vote.map_or(0, |vote| vote.leader_id.term));
         Ok(Self {
@@ -167,9 +174,38 @@ impl LogStore {
         }
     }
 
-    /// Returns the term of the last vote, or 0 if there is none.
-    pub(crate) fn voted_term(&self) -> u64 {
-        self.marks().vote.map_or(0, |vote| vote.leader_id.term)
+    /// Returns the last vote, which may not be durable yet.
+    pub(crate) fn vote(&self) -> Option<Vote> {
+        self.marks().vote
+    }
+
+    /// Whether a vote is being saved, or was only just. Its election has had no chance yet, so no other may begin. openraft's
+    /// timers don't allow for that time.
+    pub(crate) fn is_voting(&self) -> bool {
+        self.marks().voting_until.is_some_and(|until| Instant::now() < until)
+    }
+
+    /// Whether writes have waited for the disk for [`HUNG_AFTER`], counted from the first call that saw them wait.
+    pub(crate) fn is_hung(&self) -> bool {
+        let (progress, mut marks) = (self.log.sync_progress(), self.marks());
+        let known = marks.waiting.filter(|(done, _)| *done == progress.done);
+        let waiting = || known.unwrap_or_else(|| (progress.done, Instant::now()));
+        marks.waiting = progress.waiting_bytes.map(|_| waiting());
+        marks.waiting.is_some_and(|(_, since)| since.elapsed() >= HUNG_AFTER)
+    }
+
+    /// Returns the last entry that this replica knows to be committed.
+    pub(crate) fn committed(&self) -> Option<LogId> {
+        self.marks().committed
+    }
+
+    /// Returns about how many bytes of committed entries follow this index.
+    pub(crate) fn committed_bytes_after(&self, index: u64) -> u64 {
+        let committed = self.committed().map_or(0, |id| id.index);
+        if committed <= index {
+            return 0;
+        }
+        self.log.bytes_since(index).saturating_sub(self.log.bytes_since(committed))
     }
 
     /// Returns the id of the log's last entry.
@@ -238,23 +274,6 @@ impl RaftLogReader<TypeConfig> for LogStore {
         self.read(start, end, u64::MAX).await
     }
 
-    /// Reads in pieces, because the entries waiting to be applied may be too large to hold in memory twice.
-    async fn entries_stream<R>(
-        &mut self,
-        range: R,
-    ) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
-    where
-        R: RangeBounds<u64> + Clone + Debug + OptionalSend,
-    {
-        let Range { start, end } = half_open(&range);
-        let pieces = stream::try_unfold((self.clone(), start), move |(store, next)| async move {
-            let piece = store.read(next, end, REPLICATION_BYTES).await?;
-            let last = piece.last().map(|entry| entry.log_id.index);
-            Ok::<_, io::Error>(last.map(|last| (piece, (store, last + 1))))
-        });
-        pieces.map_ok(|piece| stream::iter(piece.into_iter().map(Ok))).try_flatten().boxed()
-    }
-
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
         Ok(self.marks().vote)
     }
@@ -286,11 +305,23 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         // The vote is readable before it is durable, because readers that belong to a former leader must stop at
         // once.
-        self.marks().vote = Some(*vote);
+        let earlier = self.marks().vote.replace(*vote);
         self.history.on_vote(vote.leader_id.term);
         // Raft §5.1: a vote is on disk before its response is sent.
-        let vote = codec::encode(&layout::Vote::from(*vote));
-        self.write_durably(vec![Record::Vote(vote.into())]).await
+        let records = vec![Record::Vote(codec::encode(&layout::Vote::from(*vote)).into())];
+        // Who has won the term is no promise, and is durable before the winner's entries. openraft would answer no heartbeat
+        // while it waits.
+        if earlier.is_some_and(|it| !it.committed && it.leader_id.term == vote.leader_id.term)
+            && vote.committed
+        {
+            self.log.write(records, drop);
+            return Ok(());
+        }
+        let began = Instant::now();
+        self.marks().voting_until = Some(began + HUNG_AFTER);
+        self.write_durably(records).await?;
+        self.marks().voting_until = Some(Instant::now() + began.elapsed().min(VOTE_GRACE_MAX));
+        Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {

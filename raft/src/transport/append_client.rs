@@ -4,12 +4,10 @@
 //! openraft opens a stream for each batch and each heartbeat; the connection outlives them. Each request has a
 //! sequence number, which its response repeats. So a response to a request of an abandoned stream is never mistaken
 //! for a response to a later request. That matters because a heartbeat's response confirms the leader *at the time
-//! that heartbeat was sent*, and linearizable reads rely on it. Within a stream, openraft matches responses by log
-//! ids instead, and two requests may share a log id: see [`clock`].
+//! that heartbeat was sent*, and linearizable reads rely on it.
 
 use std::{
     collections::VecDeque,
-    future::poll_fn,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
@@ -20,8 +18,8 @@ use tokio::time::{Instant, sleep_until};
 use crate::{
     ENTRY_BYTES_MAX, Peer, codec,
     consensus::{
-        clock,
-        types::{AppendRequest, AppendResult},
+        log_store::HUNG_AFTER,
+        types::{AppendRequest, AppendResult, LogId, Vote},
     },
     layout,
     log::BACKLOG_BYTES_MAX,
@@ -61,6 +59,8 @@ pub(crate) struct AppendClient {
     dialer: Arc<Dialer>,
     target: Peer,
     channel: ConnectionPurpose,
+    /// How long a peer with a fast disk may take for a response, and how long this peer may.
+    stall_min: Duration,
     stall: Duration,
     /// A pending connection attempt. It outlives the call that started it, because a heartbeat's timeout may be too
     /// short for it.
@@ -76,9 +76,8 @@ pub(crate) struct AppendClient {
     /// The sequence number of the current stream's first request. Responses to earlier requests belong to an
     /// abandoned stream.
     first: u64,
-    /// When the oldest request in flight was queued that ends with the same log id as the newest. openraft counts a
-    /// response to it for all later requests without entries.
-    same_end_since: Instant,
+    /// The sequence number of one request in flight that has entries, and when it was queued. It measures the peer's disk.
+    timed: Option<(u64, Instant)>,
     /// The last time that the peer responded, began to owe a response, or received bytes of the request that it has
     /// to answer next. Later requests don't count, because the connection to a dead peer may still accept many of
     /// them.
@@ -105,6 +104,7 @@ impl AppendClient {
             dialer,
             target,
             channel,
+            stall_min: stall,
             stall,
             dialing: None,
             link: None,
@@ -113,7 +113,7 @@ impl AppendClient {
             answered: 0,
             sizes: VecDeque::new(),
             first: 1,
-            same_end_since: heard,
+            timed: None,
             oldest_since: heard,
             heard,
         }
@@ -140,7 +140,7 @@ impl AppendClient {
         self.dialing = None;
         self.note(link.as_ref().err());
         self.link = Some(link?);
-        (self.sent, self.answered, self.first) = (0, 0, 1);
+        (self.sent, self.answered, self.first, self.timed) = (0, 0, 1, None);
         self.sizes.clear();
         Ok(())
     }
@@ -160,6 +160,12 @@ impl AppendClient {
             None if was_away => tracing::info!(peer = label, address, "a peer is reachable again"),
             _ => {}
         }
+    }
+
+    /// Adapts the stall limit to a disk that has taken at least this long. With a fixed limit, no response of a slow disk would
+    /// ever count.
+    fn allow_for(&mut self, took: Duration) {
+        self.stall = (4 * took).min(2 * HUNG_AFTER).max(self.stall / 2).max(self.stall_min);
     }
 
     fn in_flight(&self) -> u64 {
@@ -201,6 +207,18 @@ impl AppendClient {
         })
     }
 
+    /// Asks whether the peer follows this leader, and has an entry in its log or snapshot.
+    pub(crate) async fn has_entry(
+        &mut self,
+        vote: Vote,
+        id: Option<LogId>,
+    ) -> Result<bool, AppendError> {
+        self.connect().await?;
+        let probe = AppendRequest { vote, prev_log_id: id, entries: vec![], leader_commit: None };
+        let response = self.stream(stream::iter([probe])).boxed().next().await;
+        Ok(response.transpose()?.is_some_and(|it| it.is_ok()))
+    }
+
     /// Runs until there is a response for this stream. Returns `None` when all its requests are answered.
     async fn step<S>(
         &mut self,
@@ -224,12 +242,6 @@ impl AppendClient {
             if is_done && !owes_this_stream {
                 return Ok(None);
             }
-            // A response may be counted for several requests, so it confirms only the time at which the first
-            // of them was sent.
-            let counts_from = owes_this_stream.then_some(self.same_end_since);
-            let next_request = poll_fn(|context| {
-                clock::counting_from(counts_from, || input.poll_next_unpin(context))
-            });
             tokio::select! { biased;
                 frame = link.reader.next() => {
                     if frame.is_err() && in_flight == 0 && !has_queued {
@@ -246,16 +258,19 @@ impl AppendClient {
                     self.sizes.pop_front();
                     self.heard = Instant::now();
                     self.oldest_since = self.heard;
+                    if let Some((_, queued)) = self.timed.take_if(|(id, _)| *id == frame.id) {
+                        self.allow_for(queued.elapsed());
+                    }
                     if frame.id >= self.first {
                         let result: layout::AppendResult =
                             codec::decode(&frame.body).map_err(FrameError::from)?;
                         return Ok(Some(result.into()));
                     }
                 }
-                request = next_request, if may_take && !is_done => {
+                request = input.next(), if may_take && !is_done => {
                     if let Some(request) = request {
-                        if !owes_this_stream || !request.entries.is_empty() {
-                            self.same_end_since = Instant::now();
+                        if self.timed.is_none() && !request.entries.is_empty() {
+                            self.timed = Some((self.sent + 1, Instant::now()));
                         }
                         introduce(&self.dialer, link, &request, self.sent == 0)?;
                         let queued = link.writer.queued_bytes();
@@ -274,11 +289,16 @@ impl AppendClient {
                     if sends_next {
                         self.heard = Instant::now();
                         // The first pieces prove nothing: they only fill the socket's buffer.
-                        let is_slow = self.heard > self.oldest_since + self.stall;
+                        let is_slow = self.heard > self.oldest_since + self.stall_min;
                         self.dialer.slow_sends.fetch_add(is_slow.into(), Ordering::Relaxed);
                     }
                 }
-                () = sleep_until(stalls_at), if in_flight > 0 => return Err(AppendError::Stalled),
+                () = sleep_until(stalls_at), if in_flight > 0 => {
+                    if self.timed.is_some() {
+                        self.allow_for(self.stall);
+                    }
+                    return Err(AppendError::Stalled);
+                }
             }
         }
     }
@@ -307,20 +327,17 @@ mod tests {
     use std::pin::pin;
 
     use bytes::Bytes;
-    use openraft::{Instant as _, entry::RaftEntry as _, vote::RaftLeaderId as _};
+    use openraft::{entry::RaftEntry as _, vote::RaftLeaderId as _};
     use tokio::{
         io::{AsyncReadExt, DuplexStream},
-        sync::{mpsc, watch},
+        sync::watch,
         time::sleep,
     };
 
     use super::*;
     use crate::{
         Connection, OsNet,
-        consensus::{
-            clock::ScaledInstant,
-            types::{Command, Entry, LogId, Vote},
-        },
+        consensus::types::{Command, Entry},
         transport::{
             frame::{FrameReader, FrameWriter},
             hello::ResponderIdentity,
@@ -414,48 +431,5 @@ mod tests {
         assert!(matches!(response, Some(Err(AppendError::Stalled))), "{response:?}");
         let most = STALL + STALL / 20 + Duration::from_millis(2);
         assert!(began.elapsed() <= most, "{:?}", began.elapsed());
-    }
-
-    // openraft counts a response for every request that ends with the same log id. So a response may belong to an
-    // older request. Claim: a request counts as sent when the oldest of these requests was sent, or as sent now if
-    // none is in flight.
-    #[tokio::test(start_paused = true)]
-    async fn a_request_counts_from_the_one_whose_answer_may_be_taken_for_its_own() {
-        let (mut lane, peer) = connected();
-        let (requests, mut taken) = mpsc::unbounded_channel();
-        let (notes, mut counted_from) = mpsc::unbounded_channel();
-        let input = stream::poll_fn(move |context| taken.poll_recv(context));
-        let input = input.inspect(move |_| notes.send(ScaledInstant::now()).unwrap());
-        let responses = lane.stream(input).for_each(async |response| {
-            assert!(matches!(response, Ok(Ok(None))), "{response:?}");
-        });
-        let story = async {
-            let mut hand_out = async |entries: Vec<Entry>| {
-                sleep(STALL / 20).await;
-                let now = ScaledInstant::now();
-                requests.send(AppendRequest { entries, ..append(1) }).unwrap();
-                (now, counted_from.recv().await.unwrap())
-            };
-            let (first, counts_from) = hand_out(append(1).entries).await;
-            assert_eq!(counts_from, first);
-            assert_eq!(hand_out(vec![]).await.1, first, "the answer to the entry may be meant");
-            let (second, counts_from) = hand_out(append(1).entries).await;
-            assert_eq!(counts_from, first);
-            assert_eq!(hand_out(vec![]).await.1, second, "no other ends like the second entry");
-
-            let (_source, sink) = tokio::io::split(Box::new(peer) as Box<dyn Connection>);
-            let mut writer = FrameWriter::new(sink);
-            for id in 1..=4 {
-                writer.queue(FrameKind::AppendReply, id, &AGREED).unwrap();
-            }
-            writer.flush().await.unwrap();
-            let (last, counts_from) = hand_out(vec![]).await;
-            assert_eq!(counts_from, last, "all was answered");
-            writer.queue(FrameKind::AppendReply, 5, &AGREED).unwrap();
-            writer.flush().await.unwrap();
-            drop(requests);
-            writer
-        };
-        let ((), _open_until_then) = tokio::join!(responses, story);
     }
 }

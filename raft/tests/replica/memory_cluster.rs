@@ -18,6 +18,8 @@ use crate::{
 /// Voters that share one in-memory network.
 pub(crate) struct MemoryCluster {
     pub(crate) nodes: Vec<Node>,
+    /// The disks of the first voters.
+    pub(crate) disks: Vec<Arc<MemoryDisk>>,
     switchboard: MemoryNetwork,
 }
 
@@ -33,14 +35,16 @@ impl MemoryCluster {
         over: impl Fn(Arc<dyn Net>) -> Arc<dyn Net>,
     ) -> Self {
         let mut nodes = fresh(count, count, count);
-        let switchboard = MemoryNetwork::default();
+        let (switchboard, mut disks) = (MemoryNetwork::default(), Vec::new());
         for (seed, node) in (1..).zip(&mut nodes) {
             change(&mut node.options);
-            node.disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, seed));
+            let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, seed));
+            node.disk = disk.clone();
+            disks.push(disk);
             node.net = over(switchboard.net(node.options.listen));
             node.start().await;
         }
-        let wired = Self { nodes, switchboard };
+        let wired = Self { nodes, disks, switchboard };
         write(&wired.nodes, "first").await;
         // Leave time for the lifelines. They are opened once the configuration is known, and respond at once.
         sleep(Duration::from_millis(100)).await;

@@ -52,6 +52,8 @@ async fn a_large_entry_on_a_slow_link_is_progress() {
     let leader = cluster.leader().await;
     cluster.set_all(leader, LinkState::Slow);
     let replica = cluster.nodes[leader].replica();
+    // After this one, appends have a longer timeout.
+    replica.propose(vec![7; 2 << 20].into()).await.unwrap();
     let mut proposal = Box::pin(replica.propose(vec![7; 2 << 20].into()));
     let mut samples = Vec::new();
     while timeout(Duration::from_secs(5), &mut proposal).await.is_err() {

@@ -16,12 +16,15 @@ use raft::{
     Replica, Role, SnapshotExporter, StateMachine,
     disk::{MemoryDisk, PowerLossMode},
 };
-use tokio::time::{sleep, timeout};
+use tokio::{
+    sync::Notify,
+    time::{sleep, timeout},
+};
 
 use crate::{
     cluster::{EchoHandler, TIMEOUT, eventually, fresh},
     register::{Register, WriteOutcome},
-    switchboard::MemoryNetwork,
+    switchboard::{LinkState, MemoryNetwork},
 };
 
 /// The zeros before the register in a snapshot, bytes.
@@ -45,6 +48,9 @@ struct TestControls {
     exports: AtomicU64,
     /// Whether exports fail because of the machine's own files.
     lacks_payload: AtomicBool,
+    /// Whether the machine takes no entry.
+    is_busy: AtomicBool,
+    restored: Notify,
     /// The error of reads in the snapshot file that was opened last.
     damage: Mutex<Arc<Mutex<Option<ErrorKind>>>>,
 }
@@ -93,11 +99,16 @@ impl StateMachine for LargeRegister {
         ExternalFileUsage { bytes, needed_bytes: bytes, unwritten_bytes: bytes, snapshot_bytes: 0 }
     }
 
+    fn is_busy(&self) -> bool {
+        self.1.is_busy.load(SeqCst)
+    }
+
     fn stand_in(&self) -> Self {
         Self(Register::default(), self.1.clone())
     }
 
     fn restore(&self, source: &mut dyn io::Read) -> Result<Self, MachineError> {
+        self.1.restored.notify_one();
         let skipped = source.read_exact(&mut vec![0; BALLAST_BYTES]);
         skipped.map_err(|error| MachineError(error.to_string()))?;
         Ok(Self(self.0.restore(source)?, self.1.clone()))
@@ -191,6 +202,7 @@ struct Voter {
     options: Options,
     environment: Environment,
     probe: Arc<TestControls>,
+    switchboard: MemoryNetwork,
     replica: Option<Replica<LargeRegister>>,
 }
 
@@ -238,7 +250,8 @@ async fn three() -> [Voter; 3] {
             Arc::new(ControlledDisk(MemoryDisk::new(PowerLossMode::Lose, seed), probe.clone()));
         let environment = Environment { disk, net: switchboard.net(node.options.listen), seed };
         let options = Options { kept_entries: 1, ..node.options.clone() };
-        let mut voter = Voter { options, environment, probe, replica: None };
+        let mut voter =
+            Voter { options, environment, probe, switchboard: switchboard.clone(), replica: None };
         voter.start().await;
         voters.push(voter);
     }
@@ -383,4 +396,56 @@ async fn entries_beyond_the_end_of_the_log_are_refused_even_without_free_space()
     late.probe.free_bytes.store(SHORT, SeqCst);
     late.start().await;
     eventually("an offer", || leader.probe.exports.load(SeqCst) > 0).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_takes_no_more_entries_than_it_can_apply_soon() {
+    let [leader, _other, slow] = three().await;
+    slow.probe.is_busy.store(true, SeqCst);
+    for _ in 0..40 {
+        leader.replica().propose(vec![1; 1 << 20].into()).await.unwrap();
+    }
+    let status = slow.replica().status_now();
+    assert!((1..20).contains(&(status.last_log_index - status.applied_index)), "{status:?}");
+    slow.probe.is_busy.store(false, SeqCst);
+    slow.catch_up_with(&leader).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_applies_while_it_catches_up_with_a_new_leader() {
+    let [mut first, mut next, mut late] = three().await;
+    late.replica.take().unwrap().stop().await;
+    for _ in 0..40 {
+        first.replica().propose(vec![1; 1 << 20].into()).await.unwrap();
+    }
+    next.catch_up_with(&first).await;
+    first.replica.take().unwrap().stop().await;
+    next.replica.take().unwrap().stop().await;
+    next.start().await;
+    late.start().await;
+    late.probe.is_busy.store(true, SeqCst);
+    sleep(A_WHILE).await;
+    let status = late.replica().status_now();
+    assert!((5..20).contains(&(status.last_log_index - status.applied_index)), "{status:?}");
+    late.probe.is_busy.store(false, SeqCst);
+    late.catch_up_with(&next).await;
+}
+
+// Situation: the leader doesn't learn of an installation, and the follower has no space for another copy.
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_that_is_installed_is_not_received_again() {
+    let [leader, mut other, mut late] = one_behind().await;
+    late.start().await;
+    late.probe.restored.notified().await;
+    let set = |link| {
+        late.switchboard.set(leader.options.listen, late.options.listen, link);
+        late.switchboard.set(late.options.listen, leader.options.listen, link);
+    };
+    set(LinkState::Refused);
+    sleep(A_WHILE).await;
+    late.probe.free_bytes.store(SHORT, SeqCst);
+    set(LinkState::Up);
+    sleep(A_WHILE).await;
+    other.replica.take().unwrap().stop().await;
+    timeout(A_WHILE, leader.replica().propose("after".into())).await.unwrap().unwrap();
 }

@@ -305,43 +305,35 @@ async fn leadership_is_handed_to_the_voter_that_is_named() {
     assert_eq!(refused, Err(ChangeError::NoSuchVoter { label: "nobody".to_owned() }));
 }
 
-// Situation: a leader appends the joint configuration of a removal, and all others receive it. The leader is cut
-// off before it learns that. Claim: the next leader finishes the change without being asked.
+// One voter is added without a joint configuration, so the leader lists it before that is committed.
 #[tokio::test(start_paused = true)]
-async fn a_joint_configuration_that_a_leader_left_is_finished_by_the_next() {
-    let wired = MemoryCluster::start(5, |_| {}).await;
-    let at = wired.leader().await;
-    let followers: Vec<usize> = (0..5).filter(|node| *node != at).collect();
-    let out = followers[3];
-    let label = wired.nodes[out].options.label.clone();
-    let last = |node: usize| wired.nodes[node].status().last_log_index;
-    let before = last(at);
-    converged(&wired.nodes, before).await;
-    let mut change_there = wired.nodes[at].replica().change_voters(remove(&label)).unwrap();
-    let is_committing = |state: &ChangeState| match state {
-        ChangeState::Underway(progress) => progress.phase == ChangePhase::Committing,
-        ChangeState::Ended(_) => false,
-    };
-    change_there.wait_for(is_committing).await.unwrap();
-    for follower in &followers {
-        wired.set(*follower, at, LinkState::Held);
+async fn an_uncommitted_promotion_is_not_reported_as_done() {
+    let mut wired = MemoryCluster::start(3, |_| {}).await;
+    let (at, fresh) = (wired.leader().await, wired.waiting("n3").await);
+    let (leader, add) = (&wired.nodes[at], add(&wired.nodes[fresh]));
+    for (node, disk) in wired.nodes.iter().zip(&wired.disks) {
+        disk.set_delay(Duration::from_millis(10));
+        node.replica().stand_aside(node.status().role != Role::Leader);
     }
-    eventually("all have it", || followers.iter().all(|node| last(*node) > before)).await;
-    assert_eq!(voters(&wired.nodes[at]).len(), 5, "it is not through");
-    wired.set_all(at, LinkState::Refused);
-    let rest: Vec<&str> =
-        (0..5).filter(|node| *node != out).map(|node| &*wired.nodes[node].options.label).collect();
-    eventually("the change is finished", || {
-        followers[..3].iter().all(|node| voters(&wired.nodes[*node]) == rest)
-    })
-    .await;
-    wired.set_all(at, LinkState::Up);
-    assert!(change(&wired.nodes, &remove(&label)).await.is_ok());
-    let staying: Vec<_> = (0..5).filter(|node| *node != out).collect();
-    eventually("nobody learns from the voters any more", || {
-        staying.iter().all(|node| wired.nodes[*node].status().learners.is_empty())
-    })
-    .await;
+    let mut state = leader.replica().change_voters(add.clone()).unwrap();
+    let is_committing = |state: &ChangeState| matches!(state, ChangeState::Underway(it) if it.phase == ChangePhase::Committing);
+    state.wait_for(is_committing).await.unwrap();
+    wired.set_all(at, LinkState::Held);
+    state.wait_for(|state| matches!(state, ChangeState::Ended(_))).await.unwrap();
+    assert_eq!(voters(leader).len(), 4);
+    assert!(change_at(leader, &add).await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_voter_whose_disk_hangs_can_be_replaced() {
+    let mut wired = MemoryCluster::start(3, |_| {}).await;
+    let at = wired.leader().await;
+    let label = wired.nodes[(at + 1) % 3].options.label.clone();
+    wired.disks[(at + 1) % 3].set_delay(Duration::from_hours(1));
+    write(&wired.nodes, "hangs").await;
+    tokio::time::sleep(Duration::from_secs(11)).await;
+    let fresh = wired.waiting(&label).await;
+    change_at(&wired.nodes[at], &replace(&label, &wired.nodes[fresh])).await.unwrap();
 }
 
 // Situation: a leader appends the joint configuration of a replacement, and is cut off before it learns that the

@@ -26,6 +26,11 @@ fn slow_ms(syncs: &HistogramSnapshot) -> Option<u64> {
     is_slow.then(|| u64::try_from(syncs.sum.as_millis()).unwrap_or(u64::MAX) / count)
 }
 
+/// [`slow_ms`] since any earlier look. Over the whole minute, the fast fsyncs from before would hide a disk that has just become slow.
+fn recent_slow_ms(looks: &VecDeque<HistogramSnapshot>, now: &HistogramSnapshot) -> Option<u64> {
+    looks.iter().rev().find_map(|before| slow_ms(&now.since(before)))
+}
+
 /// Checks the fsyncs of the last minute until the future is dropped.
 pub(super) async fn watch(health: Arc<HealthMonitor>, replica: Replica<Machine>) {
     let mut looks = VecDeque::from([replica.log_metrics().syncs]);
@@ -33,7 +38,7 @@ pub(super) async fn watch(health: Arc<HealthMonitor>, replica: Replica<Machine>)
     loop {
         sleep(CHECK_INTERVAL).await;
         let now = replica.log_metrics().syncs;
-        let slow = looks.front().and_then(|before| slow_ms(&now.since(before)));
+        let slow = recent_slow_ms(&looks, &now);
         looks.push_back(now);
         if looks.len() >= SAMPLES {
             looks.pop_front();
@@ -63,10 +68,14 @@ mod tests {
     fn a_disk_is_slow_if_most_of_its_syncs_are() {
         let of = |syncs_ms: &[u64]| {
             let timer = Histogram::new([1, 3, 10, 30, 100, 300, 1_000, 3_000, 10_000, 30_000]);
-            for ms in syncs_ms {
-                timer.note(Duration::from_millis(*ms));
+            let mut looks = VecDeque::new();
+            for period in [&[1; 100], syncs_ms] {
+                looks.push_back(timer.timings());
+                for ms in period {
+                    timer.note(Duration::from_millis(*ms));
+                }
             }
-            slow_ms(&timer.timings())
+            recent_slow_ms(&looks, &timer.timings())
         };
         assert_eq!(of(&[400, 400, 400, 400]), None, "too few to tell");
         assert_eq!(of(&[400, 400, 400, 1, 400]), Some(320));
