@@ -44,22 +44,36 @@ impl MovedPeers {
     }
 }
 
+/// Forgets the other addresses of the peers that respond at their configured ones again. A connection may outlast the stale DNS
+/// record by which it found its peer.
+pub(crate) async fn recheck(dialer: &Dialer, peers: &[Peer]) {
+    let recheck = async |peer: &Peer| {
+        if dialer.moved.address_of(peer).is_some()
+            && id_at(dialer, &peer.address).await == Some(peer.id)
+        {
+            dialer.moved.confirm(peer);
+        }
+    };
+    join_all(peers.iter().map(recheck)).await;
+}
+
+/// Returns the id of the node of this cluster that responds at an address.
+async fn id_at(dialer: &Dialer, address: &str) -> Option<PeerId> {
+    let anybody = Peer { address: address.to_owned(), ..Peer::default() };
+    let welcome = dialer.dial(&anybody, ConnectionPurpose::Bootstrap).await.ok()?.welcome;
+    (welcome.cluster_id == dialer.identity.cluster_id()).then_some(welcome.me.id)
+}
+
 /// Asks the node at each of `addresses` who it is, and remembers where the `missing` peers are.
 pub(crate) async fn search(dialer: &Dialer, addresses: &[String], missing: &[&Peer]) {
     let ask = async |address: &String| {
-        let anybody = Peer { address: address.clone(), ..Peer::default() };
-        let link = dialer.dial(&anybody, ConnectionPurpose::Bootstrap).await.ok()?;
-        let is_ours = link.welcome.cluster_id == dialer.identity.cluster_id();
-        let peer = missing.iter().find(|peer| is_ours && peer.id == link.welcome.me.id)?;
-        Some((*peer, anybody.address))
+        let id = id_at(dialer, address).await?;
+        Some((*missing.iter().find(|peer| peer.id == id)?, address.clone()))
     };
-    // A peer that has moved may be back.
-    let former = missing.iter().filter(|peer| dialer.moved.address_of(peer).is_some());
-    let addresses: Vec<_> = addresses.iter().chain(former.map(|peer| &peer.address)).collect();
-    for (peer, found) in join_all(addresses.into_iter().map(ask)).await.into_iter().flatten() {
+    for (peer, found) in join_all(addresses.iter().map(ask)).await.into_iter().flatten() {
         let key = (peer.id, peer.address.clone());
         // The two addresses may be names of the same server, which was only busy or starting.
-        if ask(&peer.address).await.is_some_and(|(there, _)| there.id == peer.id) {
+        if id_at(dialer, &peer.address).await == Some(peer.id) {
             dialer.moved.confirm(peer);
         } else if dialer.moved.lock().insert(key, found.clone()).as_ref() != Some(&found) {
             tracing::info!(peer = peer.label, address = found, "found a voter at another address");

@@ -215,3 +215,36 @@ async fn a_voter_is_found_at_whichever_address_its_name_leads_to() {
     let written = write(&wired.nodes, "after").await;
     converged(&wired.nodes, written.index).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn voters_that_swapped_addresses_restart_while_dns_is_down() {
+    let (mut wired, dns) = three_by_name(Duration::ZERO).await;
+    let at = wired.leader().await;
+    let swapped = [at, (at + 1) % 3];
+    for node in swapped {
+        wired.nodes[node].stop().await;
+    }
+    let [one, other] = wired.nodes.get_disjoint_mut(swapped).unwrap();
+    std::mem::swap(&mut one.options.listen, &mut other.options.listen);
+    std::mem::swap(&mut one.net, &mut other.net);
+    for node in swapped {
+        wired.nodes[node].start().await;
+    }
+    sleep(Duration::from_secs(8)).await;
+    for node in swapped {
+        let addresses = vec![wired.nodes[node].options.listen.to_string()];
+        dns.lock().unwrap().names.insert(name(node), addresses);
+    }
+    sleep(Duration::from_secs(11)).await;
+    dns.lock().unwrap().is_down = true;
+    for node in &mut wired.nodes {
+        node.stop().await;
+    }
+    let began = Instant::now();
+    for node in &mut wired.nodes {
+        node.start().await;
+    }
+    let written = write(&wired.nodes, "after").await;
+    converged(&wired.nodes, written.index).await;
+    assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
+}

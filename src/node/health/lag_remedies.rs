@@ -75,6 +75,14 @@ pub(super) fn remedy(VoterLag { voter, lag }: &VoterLag, context: &LagContext) -
             "list the new addresses of all voters in `join` on every server, and restart them"
                 .to_owned()
         }
+        (LagReason::Replaced { label: other }, _, None)
+            if other != label && voter.address.parse::<std::net::SocketAddr>().is_err() =>
+        {
+            format!(
+                "check DNS, which may still have an old address for {}. Otherwise {start}, at an address of its own",
+                voter.address
+            )
+        }
         _ if !context.has_leader => start,
         (.., Some(new)) if new.label == *label => {
             format!("{start} or, if that is lost, run {}", replace(new))
@@ -96,6 +104,15 @@ pub(super) fn remedy(VoterLag { voter, lag }: &VoterLag, context: &LagContext) -
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn another_server_under_a_name_may_be_stale_dns() {
+        for (address, is_name) in [("h3:1", true), ("127.0.0.1:1", false)] {
+            let voter = Peer { id: 3, label: "n3".into(), address: address.into() };
+            let lag = VoterLag { voter, lag: LagReason::Replaced { label: "n2".into() } };
+            assert_eq!(remedy(&lag, &LagContext::default()).contains("DNS"), is_name);
+        }
+    }
 
     #[test]
     fn without_a_leader_no_remedy_changes_the_voters() {
