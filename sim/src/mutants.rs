@@ -14,7 +14,7 @@ use crate::{HARNESS_ERROR, VALID, VIOLATED, say, seeds::has_panicked};
 const IS_PLANTED: bool = false;
 
 /// What is planted.
-const MUTANTS: [(&str, &str); 31] = [
+const MUTANTS: [(&str, &str); 32] = [
     ("M2", "the log is not synced"),
     ("M3", "a vote is not written"),
     ("M4", "a read asks nobody whether it is the present"),
@@ -46,10 +46,11 @@ const MUTANTS: [(&str, &str); 31] = [
     ("M47", "a server stops joining once its directory isn't fresh"),
     ("M48", "a server with a voter's name replaces it from another address"),
     ("M49", "a server joins by itself while replicas differ"),
+    ("M51", "an election doesn't wait for a slow voter"),
 ];
 
 /// The bugs that only a scripted fault exposes, and their scenarios.
-const SCENARIOS: [(&str, &str); 11] = [
+const SCENARIOS: [(&str, &str); 12] = [
     ("M36", "lose-tail"),
     ("M37", "delete-log-alone"),
     ("M38", "rollback"),
@@ -61,6 +62,7 @@ const SCENARIOS: [(&str, &str); 11] = [
     ("M47", "auto-join"),
     ("M48", "auto-join-five"),
     ("M49", "auto-join-fenced"),
+    ("M51", "slow-disks"),
 ];
 
 /// The names that are asked for; `None` when one is not known.

@@ -25,7 +25,7 @@ pub struct Scenario {
 }
 
 /// All scenarios.
-pub static ALL: [Scenario; 20] = [
+pub static ALL: [Scenario; 22] = [
     Scenario { name: "lose-tail", size: 3, play: lost_data::lose_tail },
     Scenario { name: "lose-tail-alone", size: 1, play: lost_data::lose_tail },
     Scenario { name: "delete-segment", size: 3, play: lost_data::delete_newest_segment },
@@ -43,6 +43,8 @@ pub static ALL: [Scenario; 20] = [
     Scenario { name: "hang-sync-alone", size: 1, play: stalls::hang_leader_sync },
     Scenario { name: "drop-large", size: 3, play: stalls::drop_large_packets },
     Scenario { name: "slow-sync", size: 3, play: stalls::slow_sync },
+    Scenario { name: "slow-disks", size: 3, play: stalls::slow_disks },
+    Scenario { name: "slow-disks-five", size: 5, play: stalls::slow_disks },
     Scenario { name: "auto-join", size: 3, play: auto_join::all_cases },
     Scenario { name: "auto-join-five", size: 5, play: auto_join::all_cases },
     Scenario { name: "auto-join-fenced", size: 5, play: auto_join::while_replicas_differ },

@@ -49,6 +49,8 @@ scenarios! {
     a_single_server_whose_fsync_hangs_is_not_ready: "hang-sync-alone",
     a_leader_whose_large_packets_are_lost_is_replaced: "drop-large",
     a_slow_disk_is_no_stall: "slow-sync",
+    three_voters_with_slow_disks_go_on: "slow-disks",
+    five_voters_with_slow_disks_go_on: "slow-disks-five",
     wiped_servers_of_three_join_by_themselves: "auto-join",
     wiped_servers_of_five_join_by_themselves: "auto-join-five",
     nothing_joins_while_replicas_differ: "auto-join-fenced",

@@ -21,6 +21,8 @@ pub(crate) enum FaultSetting {
     FailSync,
     /// Each fsync blocks. The preloaded library reads this setting, not the test build.
     HangSync,
+    /// Each fsync takes 400 ms. The preloaded library reads this setting, too.
+    SlowSync,
 }
 
 impl FaultSetting {
@@ -32,6 +34,7 @@ impl FaultSetting {
             Self::FreeBytes => "free-bytes",
             Self::FailSync => "fail-sync",
             Self::HangSync => "hang-sync",
+            Self::SlowSync => "slow-sync",
         }
     }
 }

@@ -81,6 +81,8 @@ pub(crate) enum FaultClass {
     Rollback,
     /// The leader's fsyncs don't return. Only when named.
     HungFsync,
+    /// One disk, all but the leader's, or all are slow, and then the leader is killed. Only when named.
+    UnequalDisks,
     /// The leader's packets over 1400 bytes are lost. Only when named.
     LargePacketLoss,
     /// A node loses its directory, and joins by itself despite a partition. Only when named.
@@ -101,7 +103,7 @@ impl FaultClass {
     pub(crate) const fn is_scripted(self) -> bool {
         self.loses_data()
             || matches!(self, Self::HungFsync | Self::LargePacketLoss | Self::AutoJoin)
-            || matches!(self, Self::Burst | Self::CpuShort)
+            || matches!(self, Self::UnequalDisks | Self::Burst | Self::CpuShort)
     }
 
     /// Whether a node returns with less than it had synced.
@@ -133,7 +135,7 @@ impl FaultClass {
             | Self::Rollback
             | Self::Burst
             | Self::CpuShort => Capability::Signals,
-            Self::HungFsync => Capability::Preload,
+            Self::HungFsync | Self::UnequalDisks => Capability::Preload,
             Self::Clock | Self::DiskSlow | Self::DiskError | Self::Power => Capability::TestBuild,
             Self::DiskFull => Capability::Mounts,
             Self::Partition
@@ -179,6 +181,7 @@ impl FaultClass {
             | Self::DeletedLog
             | Self::Rollback
             | Self::AutoJoin
+            | Self::UnequalDisks
             | Self::LargePacketLoss => 3,
             // With three nodes, one would have to reach all.
             Self::Ring => 4,
@@ -226,6 +229,7 @@ impl FaultClass {
             Self::DeletedLog => lost_data::delete_log(cluster, params),
             Self::Rollback => lost_data::roll_back(cluster, params),
             Self::HungFsync => stall::hang_fsync(cluster, params),
+            Self::UnequalDisks => stall::slow_disks(cluster, params),
             Self::LargePacketLoss => stall::lose_large_packets(cluster, params),
             Self::AutoJoin => auto_join::begin(cluster, params),
             Self::Burst => load::begin(cluster, params, false),

@@ -1,4 +1,5 @@
-//! Faults that stop a leader's progress while its heartbeats go on: a hung fsync, and the loss of large packets.
+//! Faults that stop a leader's progress while its heartbeats go on: a hung fsync, and the loss of large packets. Slow
+//! disks must not stop it.
 
 use std::{
     fs,
@@ -6,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use jepsen_like::watch::AlarmCode::Stalled;
+use jepsen_like::{random::SeededRng, watch::AlarmCode::Stalled};
 use serde_json::json;
 
 use super::{
@@ -22,10 +23,12 @@ use crate::{
 /// The deadlines for the alarm and for the first write under another leader, from the start of the fault.
 const ALARM_TIMEOUT: Duration = Duration::from_secs(15);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
+const SLOW_SYNC: Duration = Duration::from_millis(400);
 /// The largest packet that passes, bytes.
 const PACKET_BYTES_MAX: usize = 1_400;
 
-/// A library for `LD_PRELOAD`. While the file `hang-sync` exists, it blocks each fsync and creates `sync-hung`.
+/// A library for `LD_PRELOAD`. While the file `hang-sync` exists, it blocks each fsync and creates `sync-hung`. While
+/// `slow-sync` exists, each fsync takes [`SLOW_SYNC`].
 const HANGING_FSYNC: &str = r#"
 #include <fcntl.h>
 #include <stdio.h>
@@ -38,6 +41,8 @@ static void hang(void) {
   snprintf(evidence, sizeof evidence, "%s/sync-hung", getenv("QUORATE_FAULTS"));
   if (!access(setting, F_OK)) close(creat(evidence, 0600));
   while (!access(setting, F_OK)) usleep(20000);
+  snprintf(setting, sizeof setting, "%s/slow-sync", getenv("QUORATE_FAULTS"));
+  if (!access(setting, F_OK)) { close(creat(evidence, 0600)); usleep(400000); }
 }
 int fdatasync(int fd) { hang(); return syscall(SYS_fdatasync, fd); }
 int fsync(int fd) { hang(); return syscall(SYS_fsync, fd); }
@@ -70,6 +75,52 @@ pub(super) fn hang_fsync(
         Ok(FaultEvidence::None("no fsync hung: a static binary ignores LD_PRELOAD".to_owned()))
     };
     scripted::finish(cluster, &[victim], result)
+}
+
+/// Slows down the disk of one follower, of all followers, or of all nodes.
+pub(super) fn slow_disks(
+    cluster: &mut Cluster,
+    params: &FaultParams,
+) -> Result<StartedFault, RunError> {
+    build_library(cluster)?;
+    let count = cluster.nodes.len();
+    for node in 0..count {
+        cluster.wait_ready("all nodes are ready before one loads the library")?;
+        cluster.restart(FaultTarget::Node(node))?;
+    }
+    let leader = scripted::prepare(cluster)?;
+    let slow = *SeededRng::of(params.number).one_of(&[1, count - 1, count]);
+    let victims: Vec<usize> = (1..=slow).map(|distance| (leader + distance) % count).collect();
+    victims.iter().try_for_each(|node| cluster.order(*node, FaultSetting::SlowSync, 1))?;
+    let mut result = expect_progress(cluster, params, leader).map(|()| FaultEvidence::InForce);
+    for node in &victims {
+        cluster.withdraw(*node, FaultSetting::SlowSync);
+        if fs::remove_file(cluster.fault_folder_of(*node).join("sync-hung")).is_err() {
+            result = result.and(Ok(FaultEvidence::None("no fsync was slow".to_owned())));
+        }
+    }
+    scripted::finish(cluster, &victims, result)
+}
+
+/// Requires that the leader keeps its term, and that writes resume within a second and ten fsyncs after it is killed.
+fn expect_progress(
+    cluster: &mut Cluster,
+    params: &FaultParams,
+    leader: usize,
+) -> Result<(), RunError> {
+    let (id, other) = (params.epoch.elapsed().as_millis(), (leader + 1) % cluster.nodes.len());
+    let term = || cluster.election(leader).map(|election| election["term"].clone());
+    let before = term();
+    let goes_on = (0..8).all(|it| try_add(cluster, leader, &format!("slow-{id}-{it}"), 1));
+    require(goes_on && before.is_some() && term() == before, || {
+        "slow disks stopped the leader".to_owned()
+    })?;
+    cluster.kill_node(leader)?;
+    let limit = Duration::from_secs(1) + 10 * SLOW_SYNC;
+    let writes = || try_add(cluster, other, &format!("slow-{id}"), 1);
+    require(holds_by(Instant::now() + limit, writes), || {
+        format!("no write within {limit:?} after the leader's death")
+    })
 }
 
 /// Compiles the library, unless it exists. Nodes load it from their next start on.

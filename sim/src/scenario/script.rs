@@ -25,8 +25,6 @@ pub const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 const SETTLING: Duration = Duration::from_millis(1_200);
 /// The time between two checks of a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How long a client waits for one attempt of an add.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The reason why a script ended early.
 #[derive(Debug)]
@@ -59,6 +57,8 @@ pub struct Script<'a> {
     pub recorder: Recorder,
     /// For the script's own choices.
     pub rng: StdRng,
+    /// How long a client waits for one attempt of an add.
+    pub attempt_timeout: Duration,
     oracle: Oracle,
     /// The jobs that the cluster has acknowledged.
     acknowledged: Vec<JobId>,
@@ -79,6 +79,7 @@ impl Script<'_> {
             cluster: Cluster::new(seed, config, rng, recorder, &phase, &PhaseProgress::default()),
             recorder: recorder.clone(),
             rng: StdRng::seed_from_u64(!seed),
+            attempt_timeout: Duration::from_secs(1),
             oracle: Oracle::new((!config.has_auto_join).then_some(config.size)),
             acknowledged: Vec::new(),
             jobs_created: 0,
@@ -189,8 +190,9 @@ impl Script<'_> {
             content_type: "text/plain".into(),
         };
         let add = Command::Add(Add { jobs: vec![NewJob { payload, ..NewJob::plain(id.clone()) }] });
+        let timeout = self.attempt_timeout;
         let is_acknowledged = self.call(place, async move |handle| {
-            let added = time::timeout(ATTEMPT_TIMEOUT, handle.submit(vec![add], ATTEMPT_TIMEOUT));
+            let added = time::timeout(timeout, handle.submit(vec![add], timeout));
             matches!(added.await, Ok(Ok(outcomes)) if outcomes[0].result.is_ok())
         })?;
         self.acknowledged.extend(is_acknowledged.then_some(id));

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate::node::ProblemCode;
+use rand::seq::IndexedRandom;
 
 use super::script::{STEP_TIMEOUT, Script, Step, require};
 use crate::schedule::HostIndex;
@@ -91,4 +92,31 @@ pub fn slow_sync(script: &mut Script) -> Step {
     }
     let is_same_term = script.raft(leader, |raft| raft.term) == term;
     require(script.leads(leader) && is_same_term, "a slow leader lost the leadership")
+}
+
+/// The disk of one follower is slow, then those of all followers, then all. Each time, no write fails and no election is held.
+/// Then the leader stops, and writes resume within a second and ten fsyncs.
+pub fn slow_disks(script: &mut Script) -> Step {
+    let size = script.cluster.size();
+    script.attempt_timeout = STEP_TIMEOUT * 9 / 10;
+    for slow in [1, size - 1, size] {
+        let [leader, follower, _] = script.found()?;
+        let term = script.raft(leader, |raft| raft.term);
+        let ms = [300, 400, 1_000, 2_000].choose(&mut script.rng).expect("there are some");
+        let sync_time = Duration::from_millis(*ms);
+        for distance in 1..=slow {
+            script.cluster.set_sync_time((leader + distance) % size, sync_time);
+        }
+        for _ in 0..4 {
+            require(script.try_add(follower, b"small")?, "a write failed on slow disks")?;
+        }
+        require(script.raft(leader, |raft| raft.term) == term, "slow disks caused an election")?;
+        script.cluster.stop(leader);
+        let (stopped, limit) = (script.cluster.elapsed(), Duration::from_secs(1) + 10 * sync_time);
+        script.add(follower, b"small", limit)?;
+        require(script.cluster.elapsed() <= stopped + limit, "writes resumed late")?;
+        (0..size).for_each(|place| script.cluster.set_sync_time(place, Duration::ZERO));
+        script.start(leader)?;
+    }
+    Ok(())
 }
