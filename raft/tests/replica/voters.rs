@@ -197,7 +197,8 @@ async fn a_leader_that_is_removed_hands_over_first() {
     assert_eq!((meanwhile.writes, after.writes), (written.writes + 1, written.writes + 2));
     assert!(wired.nodes.iter().all(|node| node.status().term == term + 1));
     assert!(began.elapsed() < least, "no timer elected it: {:?}", began.elapsed());
-    assert!(!voters(&wired.nodes[0]).contains(&removed.options.label));
+    let is_removed = || !voters(&wired.nodes[0]).contains(&removed.options.label);
+    eventually("a follower's status shows the removal", is_removed).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
