@@ -5,7 +5,10 @@ use std::time::{Duration, Instant};
 use http_body_util::{BodyExt as _, Full};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::json;
-use tokio::{io::AsyncWriteExt as _, time::timeout};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    time::timeout,
+};
 
 use crate::support::{TIMEOUT, TestNode, poll, read_reply};
 
@@ -53,10 +56,16 @@ async fn a_grant_that_nobody_can_receive_goes_back() {
     let site = TestNode::start().await;
     for round in 0..10 {
         let (queue, work_id) = (format!("q{round}"), format!("j{round}"));
-        let waiting = poll(&site, "gone", &queue).await;
+        let mut waiting = poll(&site, "gone", &queue).await;
         let body = format!(r#"{{"work_id":"{work_id}","queue":"{queue}"}}"#);
-        let (_, ()) = tokio::join!(site.done("/work/add", &body), async move { drop(waiting) });
-        // In both cases another worker gets the job within seconds, before the lease would end.
+        tokio::join!(site.done("/work/add", &body), waiting.shutdown()).1.unwrap();
+        // The server may respond before it sees the end of the connection. Then the job is delivered.
+        let mut response = String::new();
+        drop(timeout(TIMEOUT, waiting.read_to_string(&mut response)).await.unwrap());
+        if response.contains(&format!("\"{work_id}\"")) {
+            continue;
+        }
+        // Otherwise another worker gets the job within seconds, before the lease would end.
         let claim = format!(r#"{{"node_id":"next","queues":["{queue}"],"wait_ms":20000}}"#);
         let claim = site.done("/work/claim", &claim).await;
         assert_eq!(claim["work"]["work_id"], work_id, "{claim}");

@@ -161,6 +161,11 @@ async fn a_shortage_refuses_only_what_grows_and_says_so() {
     let names = std::cell::RefCell::new(0..);
 
     disk.set(CROWDED);
+    // Hundreds of signals could pass before the disk is measured, and a job with that much input must keep its lease.
+    eventually("adds are refused", async || {
+        (site.post("/work/add", r#"{"delay_ms": "1h"}"#).await.status == 503).then_some(())
+    })
+    .await;
     eventually("a second unread signal is refused", || {
         let (site, name) = (&site, names.borrow_mut().next().unwrap().to_string());
         async move { (signal(site, &name, "1").await.json()["code"] == "disk_full").then_some(()) }

@@ -396,14 +396,15 @@ def test_the_note_on_a_result_comes_after_earlier_progress(server, monkeypatch):
     call = quorate._heartbeat_connection.HeartbeatConnection.call
 
     def slow_call(line, path, body=None, waits=0):
-        progress = ((body or {}).get("items") or [{}])[0].get("progress")
+        sent = body() if callable(body) and not waits else {}
+        progress = (sent.get("items") or [{}])[0].get("progress")
         if progress is None:
             return call(line, path, body, waits)
         if progress != "early":
             return None  # The job may end before the next heartbeat.
         is_sending.set()
         has_noted.wait(0.3)  # A note that doesn't wait for this call comes sooner.
-        answer = call(line, path, body)
+        answer = call(line, path, sent)
         has_sent.set()
         return answer
 
