@@ -727,9 +727,19 @@ fn write(
     }
 }
 
+/// The factor of a proposal's timeout. Earlier proposals may have failed because a disk is slow.
+fn timeout_factor(set: &ClusterProposal) -> u32 {
+    match set.attempt {
+        ..=1 => 1,
+        2 => 4,
+        _ => 10,
+    }
+}
+
 pub(super) async fn ask(rpc_client: &RpcClient, to: &Peer, message: &Message) -> Option<Reply> {
     let body = Bytes::from(codec::encode(message));
-    let deadline = Instant::now() + REPLY_TIMEOUT;
+    let factor = if let Message::Propose(set) = message { timeout_factor(set) } else { 1 };
+    let deadline = Instant::now() + REPLY_TIMEOUT * factor;
     let reply = rpc_client
         .ask(to, ConnectionPurpose::Bootstrap, FrameKind::Bootstrap, body, deadline)
         .await;

@@ -44,6 +44,21 @@ async fn one_cluster(nodes: &[Node], voters: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn nodes_whose_promises_outlast_a_round_found_a_cluster() {
+    let (mut nodes, disk) = (fresh(2, 2, 2), raft::disk::HangingDisk::default());
+    for node in &mut nodes {
+        node.disk = Arc::new(disk.clone());
+        node.options.listen_before_founding = Duration::from_millis(500);
+        node.start().await;
+    }
+    disk.slow_down(1_200);
+    eventually("a cluster", || nodes.iter().all(|node| node.status().cluster_id != 0)).await;
+    disk.slow_down(0);
+    one_cluster(&nodes, 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_that_start_together_found_one_cluster() {
     let mut nodes = fresh(3, 3, 3);
     futures_util::future::join_all(nodes.iter_mut().map(Node::start)).await;
