@@ -27,7 +27,7 @@ mod table;
 use clock::now;
 use table::LeaseTable;
 
-/// How long the servers may take to respond to a heartbeat.
+/// How long the servers may take to respond to a heartbeat, unless commits are slow.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often to check whether this machine has slept, and how late this check must be to count as sleep.
 const SLEEP_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -188,7 +188,9 @@ impl LeasesInner {
     }
 
     fn client(&self) -> Client {
-        self.client.lock().expect("no holder of this lock panics").clone()
+        let mut client = self.client.lock().expect("no holder of this lock panics").clone();
+        client.transport.allow_for_slow_commits();
+        client
     }
 
     /// Waits until a time that depends on the leases. After this machine has slept, all leases are due at once.
@@ -295,7 +297,19 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
-    use crate::scripted::client_of;
+    use crate::scripted::{Reply, Server, client_of};
+
+    #[tokio::test]
+    async fn heartbeats_wait_for_slow_commits() {
+        let lost = json!({"items": [{"work_id": "a", "token": 7, "status": "lost"}], "drain": false, "rev": 1});
+        let server = Server::start(vec![Reply::Slowly(lost)]).await;
+        let client = client_of(&[&server.address, &server.address], 1000);
+        let leases = Leases::new(&client, WorkerId::parse("w").unwrap());
+        let work = json!({"work_id": "a", "queue": "q", "work_type": "t", "payload": 1, "priority": 50, "attempt": 1,
+            "max_attempts": 3, "token": 7, "lease_ms": 60_000, "lease_expires_in_ms": 60_000, "added_at_ms": 1, "tags": {}});
+        let lease = leases.hold(&serde_json::from_value(work).unwrap());
+        assert_eq!(timeout(Duration::from_secs(30), lease.lost()).await, Ok(Lost::Taken));
+    }
 
     // Situation: all servers are gone. Claim: the worker learns that its lease ends, although no server says so.
     #[tokio::test]

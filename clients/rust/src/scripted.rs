@@ -28,6 +28,8 @@ pub(super) enum Reply {
     Json(Value),
     Refuse(Box<ApiError>),
     Text(u16, &'static str),
+    /// The response of a cluster whose commits take 4 s, but at once: `outcome_unknown` if the request's hold is shorter.
+    Slowly(Value),
     Hang,
     Drop,
 }
@@ -140,6 +142,8 @@ async fn reply(
     names: Option<[&'static str; 3]>,
 ) -> Result<Response<Full<Bytes>>, std::io::Error> {
     let path = request.uri().to_string();
+    let hold =
+        request.headers().get("x-queue-hold-ms").and_then(|it| it.to_str().ok()?.parse().ok());
     let body = request.into_body().collect().await.unwrap().to_bytes();
     let body: Value = serde_json::from_slice(&body).unwrap_or_default();
     let work_id = body["items"][0]["work_id"].to_string();
@@ -148,8 +152,14 @@ async fn reply(
         seen.push((path, body));
         seen.len() - 1
     };
-    let (status, body) = match script[place.min(script.len() - 1)].clone() {
-        Reply::Json(response) => (200, response.to_string().replace("\"?\"", &work_id)),
+    let reply = match script[place.min(script.len() - 1)].clone() {
+        Reply::Slowly(_) if hold < Some(4000_u64) => refuse(Code::OutcomeUnknown),
+        reply => reply,
+    };
+    let (status, body) = match reply {
+        Reply::Json(response) | Reply::Slowly(response) => {
+            (200, response.to_string().replace("\"?\"", &work_id))
+        }
         Reply::Refuse(error) => (error.code.http_status(), serde_json::to_string(&error).unwrap()),
         Reply::Text(status, text) => (status, text.to_owned()),
         Reply::Hang => std::future::pending().await,

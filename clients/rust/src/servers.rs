@@ -41,6 +41,8 @@ pub(super) struct Servers {
     /// The index of the server that responded last. The next call starts there.
     preferred: AtomicUsize,
     search: Mutex<LeaderSearch>,
+    /// The last time at which a call showed that commits are slow.
+    slow_commit: Mutex<Option<Instant>>,
 }
 
 #[derive(Debug)]
@@ -86,7 +88,19 @@ impl Servers {
         let by_name = (0..addresses.len()).map(|server_index| vec![server_index]).collect();
         let found = vec![Vec::new(); addresses.len()];
         let known = RwLock::new(ServerList { all, by_name, found });
-        Self { named: addresses, known, preferred: AtomicUsize::new(0), search: Mutex::default() }
+        let (preferred, search, slow_commit) = Default::default();
+        Self { named: addresses, known, preferred, search, slow_commit }
+    }
+
+    /// Notes that a commit took seconds, or longer than its server could wait.
+    pub(super) fn note_slow_commit(&self) {
+        *self.slow_commit.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    }
+
+    /// Whether a commit was slow in the last minute, as on slow disks.
+    pub(super) fn are_commits_slow(&self) -> bool {
+        let last = *self.slow_commit.lock().unwrap_or_else(PoisonError::into_inner);
+        last.is_some_and(|at| at.elapsed() < Duration::from_mins(1))
     }
 
     /// Updates the servers from the last known addresses of their names.

@@ -38,7 +38,8 @@ use super::{
 };
 use crate::wire::{ApiError, Applied, Code};
 
-/// How long a server may hold a request while there is no leader, if it is the only server.
+/// How long a server may hold a request while there is no leader, if it is the only server. The hold also limits the wait for a
+/// commit, so all servers get this time while commits are slow.
 const HOLD_OF_ONE: Duration = Duration::from_secs(5);
 /// How long a server may hold a request while there is no leader, if there are other servers. Ten failovers fit
 /// into this time (guarantees L2: 500 ms).
@@ -189,6 +190,13 @@ impl Transport {
     /// The options, with the token that is now in use.
     pub(super) fn options(&self) -> Options {
         Options { access_token: self.link.get().token.clone(), ..Options::clone(&self.options) }
+    }
+
+    /// Gives the calls of this clone enough time for a commit, if commits are slow.
+    pub(super) fn allow_for_slow_commits(&mut self) {
+        if self.servers.are_commits_slow() {
+            Arc::make_mut(&mut self.options).timeout = HOLD_OF_ONE + GRACE;
+        }
     }
 
     /// Whether there is another token than that of `used`. A token that has ended shows as a refusal, as a connection that the
@@ -398,7 +406,8 @@ impl Transport {
         let (address, now) = (self.address(server_index), Instant::now());
         let remaining = deadline.saturating_duration_since(now);
         let wait = call.wait.saturating_sub(start.elapsed());
-        let hold = if self.servers.is_one() { HOLD_OF_ONE } else { HOLD_OF_MANY };
+        let is_patient = self.servers.is_one() || self.servers.are_commits_slow();
+        let hold = if is_patient { HOLD_OF_ONE } else { HOLD_OF_MANY };
         let left = remaining.saturating_sub(wait);
         // Less than the time that is left, because the server's response that nothing was applied must arrive in
         // time.
@@ -419,6 +428,14 @@ impl Transport {
             () = self.hangs(server_index, &sending, quiet) => Err("does not answer at all"),
             never = self.hedge_when_silent(server_index, &sending, quiet, hedge_signal) => match never {},
         };
+        let is_slow = match &attempt {
+            Ok(AttemptOutcome::Answered(_)) => now.elapsed() > wait + GRACE,
+            Ok(AttemptOutcome::Refused(error)) => error.code == Code::OutcomeUnknown,
+            _ => false,
+        };
+        if is_slow {
+            self.servers.note_slow_commit();
+        }
         attempt.unwrap_or_else(|reason| {
             // If the server had less time than this, the call only ran out of its own time.
             if now.elapsed() >= wait + GRACE {
