@@ -14,15 +14,16 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const SAMPLES: usize = 7;
 /// An fsync that takes longer than this is slow, ms. It is one of the bounds of the log's histogram.
 const SLOW_MS: u64 = 100;
-/// With fewer fsyncs in a minute, nothing is reported.
+/// With fewer fsyncs in a minute, nothing is reported unless they took this long in all.
 const SYNCS_MIN: u64 = 5;
+const TIME_MIN: Duration = Duration::from_secs(4);
 /// How long to wait for the responses.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long an fsync takes on average, ms, if most fsyncs are slow.
 fn slow_ms(syncs: &HistogramSnapshot) -> Option<u64> {
     let count = syncs.count();
-    let is_slow = count >= SYNCS_MIN && syncs.above(SLOW_MS) * 2 > count;
+    let is_slow = (count >= SYNCS_MIN || syncs.sum >= TIME_MIN) && syncs.above(SLOW_MS) * 2 > count;
     is_slow.then(|| u64::try_from(syncs.sum.as_millis()).unwrap_or(u64::MAX) / count)
 }
 
@@ -79,6 +80,7 @@ mod tests {
         };
         assert_eq!(of(&[400, 400, 400, 400]), None, "too few to tell");
         assert_eq!(of(&[400, 400, 400, 1, 400]), Some(320));
+        assert_eq!(of(&[9_000]), Some(9_000));
         assert_eq!(of(&[5_000, 1, 1, 1, 1, 1]), None, "one hang");
         assert_eq!(of(&[100; 50]), None);
     }
