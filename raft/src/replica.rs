@@ -34,7 +34,7 @@ use crate::{
     VoterLag,
     bootstrap::Bootstrapper,
     catch_up::Transfers,
-    change::{ChangePermit, ChangeRunner, ChangeTracker},
+    change::{ChangePermit, ChangeRunner, ChangeTracker, transfer},
     codec,
     consensus::{
         Raft,
@@ -50,7 +50,7 @@ use crate::{
     lagging,
     lifeline::Lifelines,
     log::{Log, LogMetrics},
-    open, tasks,
+    open,
     transport::{
         frame::FrameKind,
         hello::ConnectionPurpose,
@@ -417,7 +417,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Hands leadership to the voter with the longest log, if that log has all committed entries, and waits up to
-    /// `timeout`, and longer if the voters are far apart, until it leads. Returns `false` if this replica doesn't lead or no other voter took over in
+    /// `timeout`, and longer for far voters or slow disks, until it leads. Returns `false` if this replica doesn't lead or no other voter took over in
     /// time. In the latter case, this replica has tried to be elected again.
     pub async fn hand_over(&self, timeout: Duration) -> bool {
         self.inner.hand_over(None, timeout).await
@@ -563,10 +563,9 @@ impl Inner {
     /// Runs in a task of its own, because a transfer that fails must be undone even if the caller is gone. Otherwise this
     /// replica would lead on and refuse writes.
     async fn hand_over(&self, to: Option<PeerId>, timeout: Duration) -> bool {
-        let (deadline, round_trip) = (Instant::now() + timeout, self.dialer.distance.farthest());
-        let (raft, me) = (self.raft.clone(), self.me.id);
+        let (runner, deadline) = (self.change_runner(), Instant::now() + timeout);
         let seed = self.seeds.fetch_add(1, Ordering::Relaxed);
-        let handed = async move { tasks::hand_over(&raft, me, to, deadline, round_trip).await };
+        let handed = async move { transfer::hand_over(&runner, to, deadline).await };
         tokio::spawn(seeded(seed, handed)).await.unwrap_or(false)
     }
 
@@ -594,11 +593,14 @@ impl Inner {
     }
 
     fn begin_change(&self, change: VoterChange, permit: ChangePermit) {
-        let (raft, me) = (self.raft.clone(), self.me.clone());
-        let (rpc_client, dialer) = (self.rpc_client.clone(), self.dialer.clone());
-        let changer = ChangeRunner { raft, me, rpc_client, dialer, taken: self.taken.clone() };
         let seed = self.seeds.fetch_add(1, Ordering::Relaxed);
-        tokio::spawn(seeded(seed, changer.run(change, permit)));
+        tokio::spawn(seeded(seed, self.change_runner().run(change, permit)));
+    }
+
+    fn change_runner(&self) -> ChangeRunner {
+        let (raft, me, log) = (self.raft.clone(), self.me.clone(), self.log_store.clone());
+        let (rpc_client, dialer) = (self.rpc_client.clone(), self.dialer.clone());
+        ChangeRunner { raft, me, rpc_client, dialer, taken: self.taken.clone(), log }
     }
 
     /// Runs a call to openraft within a caller's task.

@@ -185,6 +185,12 @@ impl LogStore {
         self.marks().voting_until.is_some_and(|until| Instant::now() < until)
     }
 
+    /// Makes this replica count as voting for at least this long.
+    pub(crate) fn pause_elections(&self, time: Duration) {
+        let mut marks = self.marks();
+        marks.voting_until = marks.voting_until.max(Some(Instant::now() + time));
+    }
+
     /// Whether writes have waited for the disk for [`HUNG_AFTER`], counted from the first call that saw them wait.
     pub(crate) fn is_hung(&self) -> bool {
         let (progress, mut marks) = (self.log.sync_progress(), self.marks());

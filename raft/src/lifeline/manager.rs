@@ -13,7 +13,7 @@ use std::{
 use openraft::async_runtime::WatchReceiver;
 use tokio::{
     runtime::Handle,
-    sync::{Notify, mpsc, watch},
+    sync::{Notify, mpsc, oneshot, watch},
     task::{AbortHandle, JoinHandle, JoinSet},
     time::{MissedTickBehavior, interval, timeout},
 };
@@ -201,11 +201,17 @@ impl Lifelines {
     /// Returns Raft's vote and last log id after it has processed everything that it received
     /// before. Returns `None` if that takes longer than `time_limit`.
     pub(super) async fn election_state(&self, time_limit: Duration) -> Option<LocalVoteAndLog> {
-        let state = self.raft.with_raft_state(|state| LocalVoteAndLog {
-            vote: *state.vote_ref(),
-            last_log_id: state.log_ids.last().copied().map(Into::into),
+        // `with_raft_state` would log an error after each timeout.
+        let (sender, state) = oneshot::channel();
+        let asked = self.raft.external_request(|state| {
+            let last_log_id = state.log_ids.last().copied().map(Into::into);
+            _ = sender.send(LocalVoteAndLog { vote: *state.vote_ref(), last_log_id });
         });
-        timeout(time_limit, state).await.ok()?.ok()
+        let answered = async {
+            asked.await.ok()?;
+            state.await.ok()
+        };
+        timeout(time_limit, answered).await.ok()?
     }
 
     /// Returns whether this voter follows that one as its leader.

@@ -306,6 +306,31 @@ async fn leadership_is_handed_to_the_voter_that_is_named() {
     assert_eq!(refused, Err(ChangeError::NoSuchVoter { label: "nobody".to_owned() }));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_transfer_on_slow_disks_takes_one_term() {
+    for (ms, is_only_successor) in [(400, false), (2_000, false), (700, true)] {
+        let wired = MemoryCluster::start(3, |_| {}).await;
+        let at = wired.leader().await;
+        let (leader, to) = (wired.nodes[at].replica(), (at + 1) % 3);
+        for node in (0..3).filter(|node| *node == to || !is_only_successor) {
+            wired.disks[node].set_delay(Duration::from_millis(ms));
+        }
+        let term = wired.nodes[at].status().term;
+        let label = &wired.nodes[to].options.label;
+        let (handed, _) =
+            tokio::join!(leader.hand_over_to(label, Duration::from_millis(700)), async {
+                // Unless this commits first, the transfer begins before the successor has fsynced it.
+                is_only_successor || leader.propose("unsynced".into()).await.is_ok()
+            });
+        assert_eq!(handed, Ok(()), "{ms} ms");
+        assert_eq!(
+            (wired.leader().await, wired.nodes[to].status().term),
+            (to, term + 1),
+            "{ms} ms"
+        );
+    }
+}
+
 // One voter is added without a joint configuration, so the leader lists it before that is committed.
 #[tokio::test(start_paused = true)]
 async fn an_uncommitted_promotion_is_not_reported_as_done() {
