@@ -110,7 +110,9 @@ impl Observer for EventPrinter {
                 let what = if self.is_posting { "request was dropped" } else { "command was stopped" };
                 format!("job {} {why}; its {what}\n", work.work_id)
             }
-            WorkerEvent::NoResponse { error } => format!("{error}; trying again\n"),
+            WorkerEvent::NoResponse { error } => {
+                format!("{}; trying again\n", error.to_string().trim_end_matches('.'))
+            }
             WorkerEvent::DeclaredDead { session } => {
                 format!("the servers considered this worker dead; continuing with session {session}\n")
             }
