@@ -15,7 +15,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::{FutureExt as _, future::BoxFuture};
 use openraft::{
-    ReadPolicy,
+    LinearizerOption, ReadPolicy,
     async_runtime::WatchReceiver,
     errors::{ClientWriteError, ForwardReason, ForwardToLeader, LinearizableReadError, RaftError},
     raft::responder::ProgressResponder,
@@ -207,7 +207,20 @@ impl<S: StateMachine> Replica<S> {
     /// See [`ReadError`].
     pub async fn read_index(&self) -> Result<LogIndex, ReadError> {
         // Never rely on the leader's lease, because a fast failover can elect a successor before the lease ends.
-        let linearizer = self.inner.raft.get_read_linearizer(ReadPolicy::ReadIndex);
+        self.confirmed_index(ReadPolicy::ReadIndex.into()).await
+    }
+
+    /// Returns an index at or after this leader's first entry, without the round trip of [`Replica::read_index`]. A machine that
+    /// has applied it shows every write of earlier terms, but may lack those of a later leader.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn term_start_index(&self) -> Result<LogIndex, ReadError> {
+        self.confirmed_index(LinearizerOption::new(None, true)).await
+    }
+
+    async fn confirmed_index(&self, option: LinearizerOption) -> Result<LogIndex, ReadError> {
+        let linearizer = self.inner.raft.get_read_linearizer(option);
         match self.inner.in_scope(linearizer).await {
             Ok(linearizer) => Ok(linearizer.read_log_id().index()),
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward))) => {

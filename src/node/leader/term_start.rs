@@ -127,7 +127,7 @@ impl TermStart {
     /// The clocks after all entries of earlier terms; `None` if no quorum confirmed this leader.
     async fn last_stamp(&self) -> Option<Stamp> {
         let deadline = Instant::now() + TIMEOUT;
-        let index = timeout_at(deadline, self.replica.read_index()).await.ok()?.ok()?;
+        let index = timeout_at(deadline, self.replica.term_start_index()).await.ok()?.ok()?;
         timeout_at(deadline, self.replica.wait_applied(index)).await.ok()?.ok()?;
         Some(self.replica.look(|machine| {
             machine.publish_deadlines();
