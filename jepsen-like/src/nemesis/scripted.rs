@@ -79,10 +79,21 @@ pub(super) fn holds_by(deadline: Instant, mut condition: impl FnMut() -> bool) -
 
 /// Sends one add to a node, and returns whether it was acknowledged.
 pub(super) fn try_add(cluster: &Cluster, node: usize, id: &str, bytes: usize) -> bool {
+    add_within(cluster, node, id, bytes, CALL_TIMEOUT)
+}
+
+/// [`try_add`] with another time limit.
+pub(super) fn add_within(
+    cluster: &Cluster,
+    node: usize,
+    id: &str,
+    bytes: usize,
+    limit: Duration,
+) -> bool {
     let job =
         json!({"work_id": id, "queue": QUEUE, "work_type": QUEUE, "payload": "x".repeat(bytes)});
     let node = cluster.nodes[node].http;
-    cluster.control.post_within(node, "/work/add", &job, CALL_TIMEOUT).is_ok_and(|it| it.is_ok())
+    cluster.control.post_within(node, "/work/add", &job, limit).is_ok_and(|it| it.is_ok())
 }
 
 pub(super) fn is_ready(cluster: &Cluster, node: usize) -> bool {

@@ -102,7 +102,7 @@ pub(super) fn slow_disks(
     scripted::finish(cluster, &victims, result)
 }
 
-/// Requires that the leader keeps its term, and that writes resume within a second and ten fsyncs after it is killed.
+/// Requires that the leader keeps its term, and that a write takes at most a second and ten fsyncs, also when it is killed.
 fn expect_progress(
     cluster: &mut Cluster,
     params: &FaultParams,
@@ -111,12 +111,12 @@ fn expect_progress(
     let (id, other) = (params.epoch.elapsed().as_millis(), (leader + 1) % cluster.nodes.len());
     let term = || cluster.election(leader).map(|election| election["term"].clone());
     let before = term();
-    let goes_on = (0..8).all(|it| try_add(cluster, leader, &format!("slow-{id}-{it}"), 1));
-    require(goes_on && before.is_some() && term() == before, || {
-        "slow disks stopped the leader".to_owned()
-    })?;
-    cluster.kill_node(leader)?;
+    // The harness's segments are short, and a new one takes four fsyncs.
     let limit = Duration::from_secs(1) + 10 * SLOW_SYNC;
+    let add = |it| scripted::add_within(cluster, leader, &format!("slow-{id}-{it}"), 1, limit);
+    require((0..8).all(add), || format!("an add failed, or took over {limit:?}"))?;
+    require(before.is_some() && term() == before, || "slow disks caused an election".to_owned())?;
+    cluster.kill_node(leader)?;
     let writes = || try_add(cluster, other, &format!("slow-{id}"), 1);
     require(holds_by(Instant::now() + limit, writes), || {
         format!("no write within {limit:?} after the leader's death")
