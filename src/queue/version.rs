@@ -1,9 +1,11 @@
 //! The version of the rules that a state follows. `DESIGN.md` says how to make the next version.
 
+use std::slice::from_ref;
+
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Action, BulkAction, CallEffect, Command, CommandReply, Conditions, Fail, NewJob, Retry,
+    Action, BulkAction, CallEffect, Command, CommandReply, Fail, NewJob, NewJobs, Retry,
     SaveTarget, Scope, State, UNIQUE_BYTES_MAX, UNIQUE_TAG, is_simple_key,
 };
 
@@ -156,31 +158,22 @@ impl Command {
 
     /// Whether the command has a unique key, group or share that versions before 7 don't accept.
     fn has_text_key(&self) -> bool {
-        use std::slice::from_ref;
         let has_long_key =
             |job: &NewJob| job.tags.get(UNIQUE_TAG).is_some_and(|key| key.len() > UNIQUE_BYTES_MAX);
-        let (jobs, conditions): (&[NewJob], &[Conditions]) = match self {
-            Self::Add(add) => (&add.jobs, &[]),
-            Self::AddWith(add) => (&add.jobs, &add.conditions),
-            Self::AddUnique(it) if it.add.jobs.iter().any(has_long_key) => return true,
-            Self::AddUnique(it) => (&it.add.jobs, &it.add.conditions),
-            Self::AddTo(add) => (from_ref(&add.job), from_ref(&add.conditions)),
-            Self::Complete(complete) => (&complete.then, &[]),
-            Self::CompleteWith(with) => (&with.complete.then, &with.conditions),
-            Self::CompleteUnique(it) if it.with.complete.then.iter().any(has_long_key) => {
-                return true;
-            }
-            Self::CompleteUnique(it) => (&it.with.complete.then, &it.with.conditions),
+        let NewJobs { jobs, conditions, modes } = match self {
             Self::Operate(operation) => match &operation.action {
-                Action::SetSchedule(set) => (from_ref(&set.job), from_ref(&set.conditions)),
+                Action::SetSchedule(set) => {
+                    NewJobs::of(from_ref(&set.job), from_ref(&set.conditions))
+                }
                 Action::PauseShare { share, .. } => return !is_simple_key(share.as_str()),
                 _ => return false,
             },
-            _ => return false,
+            Self::Within(_) => return false,
+            _ => self.new_jobs(),
         };
         let groups = jobs.iter().filter_map(|job| Some(job.group.as_ref()?.as_str()));
         let shares = conditions.iter().filter_map(|it| Some(it.share.as_ref()?.as_str()));
-        !groups.chain(shares).all(is_simple_key)
+        !groups.chain(shares).all(is_simple_key) || modes.is_some() && jobs.iter().any(has_long_key)
     }
 }
 

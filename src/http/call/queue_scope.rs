@@ -12,8 +12,7 @@ use crate::{
     http::answer::Failure,
     node::Consistency,
     queue::{
-        Command, Complete, JobId, LeaseRef, NewJob, Permission, QueueName, QueueRestriction, State,
-        Version, WorkerId,
+        Command, JobId, NewJob, Permission, QueueName, QueueRestriction, State, Version, WorkerId,
     },
     wire::{ApiError, Code},
 };
@@ -66,43 +65,18 @@ struct AffectedJobs<'command> {
 impl<'command> AffectedJobs<'command> {
     /// Returns `None` if the command isn't about single jobs.
     fn by(command: &'command Command) -> Option<Self> {
-        let complete = |complete: &'command Complete| Self {
-            new: complete.then.iter().collect(),
-            known: vec![&complete.holding.job],
-        };
-        let held = |holding: &'command LeaseRef| Self { new: vec![], known: vec![&holding.job] };
-        Some(match command {
-            Command::Add(add) => Self { new: add.jobs.iter().collect(), known: vec![] },
-            Command::AddWith(add) => Self { new: add.jobs.iter().collect(), known: vec![] },
-            Command::AddUnique(it) => Self { new: it.add.jobs.iter().collect(), known: vec![] },
-            Command::AddTo(it) => Self { new: vec![&it.job], known: vec![] },
-            Command::SetLease(it) => held(&it.holding),
-            Command::CancelLate(it) => held(&it.holding),
-            Command::Complete(it) => complete(it),
-            Command::CompleteWith(it) => complete(&it.complete),
-            Command::CompleteUnique(it) => complete(&it.with.complete),
-            Command::Save(it) => held(&it.holding),
-            Command::Wait(it) => held(&it.holding),
-            Command::WaitWith(it) => held(&it.wait.holding),
-            Command::Restart(it) => held(&it.holding),
-            Command::Send(it) => Self { new: vec![], known: vec![&it.job] },
-            Command::Signal(it) | Command::SignalWith { signal: it, .. } => {
-                Self { new: vec![], known: vec![&it.job] }
-            }
-            Command::Start(holding) | Command::MarkAttempt(holding, _) => held(holding),
-            Command::PauseShare(pause) => held(&pause.holding),
-            Command::Fail(fail) => held(&fail.holding),
-            Command::Release(release) => held(&release.holding),
-            Command::ReleaseWith(it) => held(&it.release.holding),
-            Command::Cancel(cancel) => Self { new: vec![], known: vec![&cancel.job] },
-            Command::Heartbeat(heartbeat) => {
-                let known = heartbeat.items.iter().map(|beat| &beat.holding.job).collect();
-                Self { new: vec![], known }
-            }
-            Command::AddChildren(it) => Self { new: it.add.jobs.iter().collect(), known: vec![] },
-            Command::Announce(_) => Self::default(),
+        let named = match command {
+            Command::CancelLate(it) => Some(&it.holding.job),
+            Command::Send(it) => Some(&it.job),
+            Command::Signal(it) | Command::SignalWith { signal: it, .. } => Some(&it.job),
+            Command::Cancel(it) => Some(&it.job),
+            Command::Heartbeat(_) | Command::AddChildren(_) | Command::Announce(_) => None,
+            Command::Within(_) => return None,
+            _ if command.added().is_some() || command.holdings().next().is_some() => None,
             _ => return None,
-        })
+        };
+        let known = command.holdings().map(|it| &it.job).chain(named).collect();
+        Some(Self { new: command.new_jobs().jobs.iter().collect(), known })
     }
 }
 

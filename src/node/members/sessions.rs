@@ -49,7 +49,7 @@ impl WorkerSessions {
         if self.gossip.is_none() {
             return;
         }
-        if commands.iter().flat_map(holdings).next().is_none() {
+        if commands.iter().flat_map(Command::holdings).next().is_none() {
             return;
         }
         let holders: BTreeSet<_> = self.replica.look(|machine| {
@@ -87,54 +87,11 @@ pub(crate) fn holdings_in_reach<'call>(
     state: &'call State,
     command: &'call Command,
 ) -> impl Iterator<Item = &'call LeaseRef> {
-    holdings(command).filter(move |holding| {
+    command.holdings().filter(move |holding| {
         let Command::Within(within) = command else { return true };
         let queue = state.outline(&holding.job).and_then(|job| job.queue);
         queue.is_some_and(|queue| within.reach.has(&queue))
     })
-}
-
-/// The tokens in a holder's call. Some tokens in a heartbeat may already be lost.
-fn holdings(command: &Command) -> impl Iterator<Item = &LeaseRef> {
-    let (one, beats) = match command.inner() {
-        Command::Heartbeat(heartbeat) => (None, &heartbeat.items[..]),
-        Command::Start(holding) | Command::MarkAttempt(holding, _) => (Some(holding), &[][..]),
-        Command::Complete(_) | Command::CompleteWith(_) | Command::CompleteUnique(_) => {
-            (command.completion().map(|complete| &complete.holding), &[][..])
-        }
-        Command::PauseShare(pause) => (Some(&pause.holding), &[][..]),
-        Command::SetLease(set) => (Some(&set.holding), &[][..]),
-        Command::Save(save) => (Some(&save.holding), &[][..]),
-        Command::Wait(wait) => (Some(&wait.holding), &[][..]),
-        Command::WaitWith(it) => (Some(&it.wait.holding), &[][..]),
-        Command::Restart(it) => (Some(&it.holding), &[][..]),
-        Command::Fail(fail) => (Some(&fail.holding), &[][..]),
-        Command::Release(release) => (Some(&release.holding), &[][..]),
-        Command::ReleaseWith(it) => (Some(&it.release.holding), &[][..]),
-        Command::Add(_)
-        | Command::AddWith(_)
-        | Command::AddUnique(_)
-        | Command::Signal(_)
-        | Command::SignalWith { .. }
-        | Command::Send(_)
-        | Command::Claim(_)
-        | Command::ClaimWith(_)
-        | Command::AddTo(_)
-        | Command::Cancel(_)
-        | Command::CancelLate(_)
-        | Command::Operate(_)
-        | Command::Announce(_)
-        | Command::WorkerDown(_)
-        | Command::Switch(_)
-        | Command::TakeOver(_)
-        | Command::Fire(_)
-        | Command::AddChildren(_)
-        | Command::EvictRows(_)
-        | Command::MakeRoom(_)
-        | Command::SetShortage(_)
-        | Command::Within(_) => (None, &[][..]),
-    };
-    one.into_iter().chain(beats.iter().map(|beat| &beat.holding))
 }
 
 /// The time at which each worker's session last requested something from this node, or responded to a check, by this
@@ -224,7 +181,7 @@ mod tests {
         let Command::Heartbeat(mut beats) = heartbeat("a", 1) else { unreachable!() };
         let second = HeartbeatItem { holding: holding("b", 2), lease_ms: None, progress: None };
         beats.items.push(second);
-        let named = |command: &Command| holdings(command).cloned().collect::<Vec<_>>();
+        let named = |command: &Command| command.holdings().cloned().collect::<Vec<_>>();
         let both = [holding("a", 1), holding("b", 2)];
         assert_eq!(named(&Command::Heartbeat(beats)), both);
         assert_eq!(named(&complete("a", 1)), [holding("a", 1)]);

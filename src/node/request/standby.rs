@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     node::{peers::AttemptError, state::Machine},
-    queue::{Command, Delay, QueueName, WorkType},
+    queue::{Command, Delay, NewJobs, QueueName, WorkType},
 };
 
 /// The queue and the type of a job.
@@ -145,13 +145,7 @@ impl StandbyMatcher {
 
 /// Counts a command's jobs that any worker can probably claim at once.
 pub(super) fn count_due_jobs(command: &Command, counts: &mut Vec<(JobKind, u32)>) {
-    use std::slice::from_ref;
-    let (jobs, conditions) = match command.inner() {
-        Command::Add(add) => (&add.jobs[..], &[][..]),
-        Command::AddWith(add) => (&add.jobs[..], &add.conditions[..]),
-        Command::AddTo(add) => (from_ref(&add.job), from_ref(&add.conditions)),
-        _ => return,
-    };
+    let Some(NewJobs { jobs, conditions, modes: None }) = command.added() else { return };
     if jobs.len() > BULK_STEPS || conditions.iter().any(|it| !it.needs.is_empty()) {
         return;
     }

@@ -21,7 +21,7 @@ use crate::{
         },
         health::Pressure,
     },
-    queue::{Action, AttemptMark, Claim, Command, DiscardJobs, NewJob, RetryJobs, ScheduleName},
+    queue::{Action, AttemptMark, Claim, Command, DiscardJobs, NewJobs, RetryJobs, ScheduleName},
 };
 
 /// The size limit of a batch, bytes. Only a batch of a single request may exceed it (guarantees, rule 9).
@@ -146,12 +146,7 @@ impl EncodedCommands {
 
     /// The claims among the commands.
     pub(super) fn claims(&self) -> Vec<Claim> {
-        let claim_in = |command| match command {
-            Command::Claim(claim) => Some(claim),
-            Command::ClaimWith(with) => Some(with.claim),
-            _ => None,
-        };
-        self.decoded().filter_map(claim_in).collect()
+        self.decoded().filter_map(|command| command.claim().cloned()).collect()
     }
 
     /// Counts the work as in progress until its last clone is dropped.
@@ -170,7 +165,7 @@ impl EncodedCommands {
     fn push(&mut self, command: &Command, encoded: Bytes) {
         self.bytes += encoded.len();
         self.steps += steps(command);
-        self.has_claims |= matches!(command, Command::Claim(_) | Command::ClaimWith(_));
+        self.has_claims |= command.claim().is_some();
         standby::count_due_jobs(command, &mut self.due_jobs);
         self.ordered_queues |= ordered_queues(command);
         self.lane = self.lane.max(PriorityLane::of(command));
@@ -204,32 +199,29 @@ impl EncodedCommands {
 }
 
 fn ordered_queues(command: &Command) -> u64 {
-    let (jobs, are_unique) = match command.inner() {
-        Command::Add(add) => (&add.jobs[..], false),
-        Command::AddWith(add) => (&add.jobs[..], false),
-        Command::AddUnique(unique) => (&unique.add.jobs[..], true),
-        Command::AddTo(add) => (std::slice::from_ref(&add.job), false),
-        _ => return 0,
-    };
+    let Some(NewJobs { jobs, modes, .. }) = command.added() else { return 0 };
     let hasher = BuildHasherDefault::<DefaultHasher>::default();
-    let ordered = jobs.iter().filter(|job| are_unique || job.group.is_some());
+    let ordered = jobs.iter().filter(|job| modes.is_some() || job.group.is_some());
     ordered.fold(0, |bits, job| bits | 1 << (hasher.hash_one(&job.queue) % 64))
 }
 
 /// How many jobs a command may change or look up.
 fn steps(command: &Command) -> usize {
+    let NewJobs { jobs, modes, .. } = command.new_jobs();
+    // Each dependency counts like a job, because looking it up and recording it costs about as much.
+    let to_add = || {
+        jobs.iter().map(|job| 1 + job.depends_on.len()).sum::<usize>() + modes.map_or(0, <[_]>::len)
+    };
     match command {
-        Command::Add(add) => steps_to_add(&add.jobs),
-        Command::AddWith(add) => steps_to_add(&add.jobs),
-        Command::AddUnique(unique) => steps_to_add(&unique.add.jobs) + unique.modes.len(),
-        Command::AddTo(add) => steps_to_add(std::slice::from_ref(&add.job)),
-        Command::AddChildren(page) => STEPS_TO_SAVE + steps_to_add(&page.add.jobs),
-        Command::Claim(claim) => steps_to_claim(claim),
-        Command::ClaimWith(with) => steps_to_claim(&with.claim),
+        Command::Add(_) | Command::AddWith(_) | Command::AddUnique(_) | Command::AddTo(_) => {
+            to_add()
+        }
+        Command::AddChildren(_) => STEPS_TO_SAVE + to_add(),
+        Command::Claim(_) | Command::ClaimWith(_) => command.claim().map_or(1, steps_to_claim),
         Command::Heartbeat(heartbeat) => heartbeat.items.len(),
-        Command::Complete(complete) => 1 + steps_to_add(&complete.then),
-        Command::CompleteWith(with) => 1 + steps_to_add(&with.complete.then),
-        Command::CompleteUnique(it) => 1 + steps_to_add(&it.with.complete.then) + it.modes.len(),
+        Command::Complete(_) | Command::CompleteWith(_) | Command::CompleteUnique(_) => {
+            1 + to_add()
+        }
         Command::Operate(operation) => match &operation.action {
             Action::RetryJobs(RetryJobs { limit, .. })
             | Action::DiscardJobs(DiscardJobs { limit, .. }) => {
@@ -268,11 +260,6 @@ fn steps(command: &Command) -> usize {
     }
 }
 
-/// Each dependency counts like a job, because looking it up and recording it costs about as much.
-fn steps_to_add(jobs: &[NewJob]) -> usize {
-    jobs.iter().map(|job| 1 + job.depends_on.len()).sum()
-}
-
 /// A claim looks for each of its work types in each of its queues.
 fn steps_to_claim(claim: &Claim) -> usize {
     let looks = claim.queues.len().max(1) * claim.work_types.len().max(1);
@@ -304,8 +291,10 @@ mod tests {
     // types. Claim: the look-ups count as steps, so such commands don't all go into one entry.
     #[test]
     fn what_a_command_has_looked_up_counts_as_its_work() {
-        let waiting =
-            || NewJob { depends_on: vec![samples::id("other"); 999], ..samples::new_job("j") };
+        let waiting = || crate::queue::NewJob {
+            depends_on: vec![samples::id("other"); 999],
+            ..samples::new_job("j")
+        };
         let add = Command::Add(Add { jobs: vec![waiting()] });
         let Command::Complete(complete) = samples::complete("j", 1) else { panic!("it is one") };
         let complete = Command::Complete(Complete { then: vec![waiting()], ..complete });

@@ -83,24 +83,17 @@ impl State {
                 }
             })
         };
-        let (jobs, conditions) = match command.inner() {
-            Command::Add(add) => (&add.jobs, &[][..]),
-            Command::AddWith(add) => (&add.jobs, &add.conditions[..]),
-            Command::AddUnique(unique) => (&unique.add.jobs, &unique.add.conditions[..]),
-            Command::AddTo(add) => {
-                let is_own =
-                    !matches!(command, Command::Within(it) if !it.reach.has(&add.job.queue));
-                let conditions = Some(&add.conditions).filter(|it| !it.is_empty());
-
-                let is_known = self
-                    .content_hash_of(&add.job.id)
-                    .is_some_and(|known| self.has_content(known, &add.job, conditions))
-                    && is_in_reach(&add.job.id);
-                let by_id = || is_known.then(|| self.added_to(&add.job.id, CallEffect::Duplicate));
-                return self.added_with_key(add).filter(|_| is_own).or_else(by_id);
-            }
-            _ => return None,
-        };
+        if let Command::AddTo(add) = command.inner() {
+            let is_own = !matches!(command, Command::Within(it) if !it.reach.has(&add.job.queue));
+            let conditions = Some(&add.conditions).filter(|it| !it.is_empty());
+            let is_known = self
+                .content_hash_of(&add.job.id)
+                .is_some_and(|known| self.has_content(known, &add.job, conditions))
+                && is_in_reach(&add.job.id);
+            let by_id = || is_known.then(|| self.added_to(&add.job.id, CallEffect::Duplicate));
+            return self.added_with_key(add).filter(|_| is_own).or_else(by_id);
+        }
+        let crate::NewJobs { jobs, conditions, .. } = command.added()?;
         let repeated = jobs.iter().enumerate().map(|(index, job)| {
             let conditions = conditions.get(index).filter(|it| !it.is_empty());
             let is_same = self.has_content(self.content_hash_of(&job.id)?, job, conditions);

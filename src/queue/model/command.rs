@@ -114,18 +114,6 @@ pub enum Command {
     EvictRows(SetId),
 }
 
-impl Command {
-    /// The finished job of a `complete` in any of its forms.
-    pub fn completion(&self) -> Option<&Complete> {
-        match self.inner() {
-            Self::Complete(complete) => Some(complete),
-            Self::CompleteWith(with) => Some(&with.complete),
-            Self::CompleteUnique(unique) => Some(&unique.with.complete),
-            _ => None,
-        }
-    }
-}
-
 /// How much a shortage of memory removes from the state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct EvictFinishedJobs {

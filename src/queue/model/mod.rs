@@ -5,6 +5,7 @@ pub(crate) mod backoff;
 pub(crate) mod chain;
 pub(crate) mod children;
 pub(crate) mod command;
+pub(crate) mod command_view;
 pub(crate) mod conditions;
 pub(crate) mod ids;
 pub(crate) mod job;
