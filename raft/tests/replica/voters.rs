@@ -383,12 +383,13 @@ async fn a_replacement_that_a_leader_left_is_finished_when_it_is_asked_for_again
         ChangeState::Ended(ended) => panic!("{ended:?}"),
     };
     change_there.wait_for(is_committing).await.unwrap();
-    let before = last(&wired, at);
     let alive = [followers[0], followers[1], followers[2], fresh];
     for other in alive {
         wired.set(other, at, LinkState::Held);
     }
-    eventually("all have it", || alive.iter().all(|node| last(&wired, *node) > before)).await;
+    let newcomer = wired.nodes[fresh].peer();
+    let has_it = |node: &usize| wired.nodes[*node].status().voters.contains(&newcomer);
+    eventually("all have it", || alive.iter().all(has_it)).await;
     wired.set_all(at, LinkState::Refused);
     let learners = |node: usize| wired.nodes[node].status().learners;
     eventually("the change of the voters is finished", || {
