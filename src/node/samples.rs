@@ -167,6 +167,7 @@ fn name(command: &Command) -> &'static str {
             Action::RetryIgnoringDependencies(_) => "retry_ignoring_dependencies",
             Action::MoveBack { .. } => "move_back",
             Action::RetryFrom { .. } => "retry_from",
+            Action::RetryOnly { .. } => "retry_only",
             Action::CreateProvisionalQueue(_) => "create_provisional_queue",
             Action::SetRetention(_) => "set_retention",
         },
@@ -444,7 +445,11 @@ pub(super) fn one_of_each() -> Vec<(&'static str, Command)> {
     let commands = commands.chain(since_4).chain(actions_since_5().map(operate));
     let commands = commands.chain(commands_since_6()).chain(actions_since_6().map(operate));
     let commands = commands.chain(commands_since_7());
-    let commands = commands.chain(commands_since_8());
+    let commands = commands.chain(commands_since_8()).chain([operate(Action::RetryOnly {
+        job: id("j"),
+        names: vec!["n".parse().unwrap()],
+        dependencies: queue::Dependencies::Ignore,
+    })]);
     commands.map(|command| (name(&command), command)).collect()
 }
 

@@ -12,9 +12,9 @@ use crate::{
 /// The newest version of the rules that this build knows. Raise it whenever the rules reply to any command differently, keep
 /// other data or know another command. A state follows the version that its log has switched to, so every build keeps all
 /// earlier versions. `tests/queue_model/golden.rs` checks a long history against each version.
-pub const VERSION: u32 = 8;
+pub const VERSION: u32 = 9;
 /// The released versions before the newest.
-const RELEASED: [u32; 5] = [1, 4, 5, 6, 7];
+const RELEASED: [u32; 6] = [1, 4, 5, 6, 7, 8];
 
 /// A version of the rules. A state starts with the first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -40,6 +40,9 @@ impl Version {
     /// progress restarts the age of a job that is interrupted. Workers announce themselves. Jobs can have children.
     /// Tokens can have the scope `backup`.
     pub const EIGHTH: Self = Self(8);
+    /// A retry can repeat only some steps and children. Unsuccessful children stay as long as their set, and can be retried
+    /// while their parent can. A set is cancelled at its deadline. A row notes a result that was stored as text.
+    pub const NINTH: Self = Self(9);
 
     /// Checks that this build can follow this version.
     ///
@@ -180,6 +183,7 @@ impl Command {
 impl Action {
     fn since(&self) -> u32 {
         match self {
+            Self::RetryOnly { .. } => 9,
             Self::CreateProvisionalQueue(_) | Self::SetRetention(_) => 8,
             Self::CreateToken(it) if it.permission.scopes.contains(&Scope::Backup) => 8,
             Self::RetryIgnoringDependencies(_) | Self::MoveBack { .. } | Self::RetryFrom { .. } => {

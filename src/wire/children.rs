@@ -247,6 +247,9 @@ pub struct ChildRow {
     /// With `omitted`: the limit that caused it, and how to avoid that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub omitted_reason: Option<String>,
+    /// `true` if the child's worker stored its result as text, because that had no JSON form; absent otherwise.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub as_text: bool,
 }
 
 /// The query of `GET /work/children/{work_id}`.

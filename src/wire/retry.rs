@@ -23,12 +23,16 @@ pub struct RetryRequest {
     /// `false`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ignore_dependencies: bool,
-    /// With `work_id`: forgets the job's steps, checkpoint, waits and signals. Default: `false`, so the job resumes.
+    /// With `work_id`: forgets the job's steps, checkpoint, waits and signals. Default: `false`, so the job resumes. Like `from`
+    /// and `only`, it can repeat work that the job has refunded or otherwise compensated.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub fresh: bool,
     /// With `work_id`: forgets this step, sleep or signal, and all that the job saved later.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<StepName>,
+    /// With `work_id`: runs these failed steps, and the unsuccessful children of these sets, again. All other outcomes stay.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub only: Vec<StepName>,
     /// Whether the call only shows what it would do. Default: `false`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
@@ -67,6 +71,7 @@ impl RetryRequest {
     /// Reads a body: `work_id`, or `queue` with `state` and `limit`.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
         let mut fields = Fields::of_body(body)?;
+        let has_only = fields.rest().any(|(name, value)| name == "only" && value != "null");
         let request = Self {
             which: Retried::of_fields(&mut fields)?,
             ignore_dependencies: fields
@@ -74,20 +79,25 @@ impl RetryRequest {
                 .unwrap_or(false),
             fresh: fields.value("fresh", "true or false")?.unwrap_or(false),
             from: fields.name("from", StepName::parse)?,
+            only: fields.names("only", StepName::parse)?,
             dry_run: fields.value("dry_run", "true or false")?.unwrap_or(false),
             request_id: fields.request_id()?,
         };
-        if request.fresh && request.from.is_some() {
-            return Err(ApiError::invalid(
-                "from",
-                "can't be combined with `fresh`; send one of them",
-            ));
-        }
-        if (request.fresh || request.from.is_some()) && matches!(request.which, Retried::Jobs(_)) {
-            return Err(ApiError::invalid(
-                if request.fresh { "fresh" } else { "from" },
-                "requires `work_id`",
-            ));
+        let modes =
+            [("fresh", request.fresh), ("from", request.from.is_some()), ("only", has_only)];
+        let mut modes = modes.into_iter().filter(|it| it.1).map(|it| it.0);
+        match (modes.next(), modes.next()) {
+            (Some(first), Some(second)) => {
+                let reason = format!("can't be combined with `{first}`; send one of them");
+                return Err(ApiError::invalid(second, reason));
+            }
+            (Some(mode), _) if matches!(request.which, Retried::Jobs(_)) => {
+                return Err(ApiError::invalid(mode, "requires `work_id`"));
+            }
+            _ if has_only && request.only.is_empty() => {
+                return Err(ApiError::invalid("only", "must have at least one name"));
+            }
+            _ => {}
         }
         if request.ignore_dependencies && matches!(request.which, Retried::Jobs(_)) {
             return Err(ApiError::invalid(

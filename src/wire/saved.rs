@@ -172,6 +172,9 @@ pub struct WaitResponse {
     /// After `signalled`: the signal's value. For a set of children: its counts and `digest`, and all its `items` if they fit
     /// in 1 KiB. Otherwise `null`.
     pub value: Box<RawValue>,
+    /// After the timeout of a set of children: their current counts, which may still change. Absent otherwise.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub children: Option<ChildCounts>,
     /// `true` if an earlier call got the same response; absent otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
@@ -282,6 +285,11 @@ pub struct SavedResponse {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<Vec<Vec<String>>>")]
     pub order: Option<Vec<(OutcomeKind, StepName)>>,
+    /// With `workflow`, in the form of `order`: the steps and waits that a strict workflow need not call. They are the signals that
+    /// it hasn't waited for yet, and what followed a failure that a retry with `only` has forgotten. Absent before release 0.7.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<Vec<Vec<String>>>")]
+    pub optional: Option<Vec<(OutcomeKind, StepName)>>,
     /// With `workflow`: how often the job has restarted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restarts: Option<u64>,
@@ -308,6 +316,40 @@ pub struct SavedWait {
     pub value: Box<RawValue>,
     /// Whether `wait` has returned this result. Later attempts can then skip that call.
     pub read: bool,
+    /// For a set of children: their counts. Absent otherwise.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub children: Option<ChildCounts>,
+}
+
+impl SavedResponse {
+    /// The steps that are retrying, and the unread sets of children. They have no place in `order` yet.
+    pub fn open_calls(&self) -> impl Iterator<Item = (OutcomeKind, StepName)> {
+        let steps = self.errors.iter().flatten().filter(|(_, error)| !error.is_final);
+        let sets = self.waits.iter().filter(|(_, wait)| wait.children.is_some() && !wait.read);
+        let steps = steps.map(|(name, _)| (OutcomeKind::Step, name.clone()));
+        steps.chain(sets.map(|(name, _)| (OutcomeKind::Wait, name.clone())))
+    }
+
+    /// The warning for a workflow that completes or restarts although it hasn't called some saved steps or sets of children.
+    pub fn uncalled_warning(
+        &self,
+        is_called: impl Fn(OutcomeKind, &StepName) -> bool,
+    ) -> Option<String> {
+        let steps = self.steps.keys().chain(self.errors.iter().flat_map(BTreeMap::keys));
+        let sets = self.waits.iter().filter(|(_, wait)| wait.children.is_some());
+        let names: Vec<_> = steps
+            .filter(|name| !is_called(OutcomeKind::Step, name))
+            .chain(sets.map(|it| it.0).filter(|name| !is_called(OutcomeKind::Wait, name)))
+            .take(10)
+            .map(StepName::as_str)
+            .collect();
+        (!names.is_empty()).then(|| {
+            format!(
+                "ends without calling its saved steps {}: a deploy or a retry has changed its path, or it isn't deterministic",
+                names.join(", ")
+            )
+        })
+    }
 }
 
 /// What a job has saved, without the values of its steps and signals.

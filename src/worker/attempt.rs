@@ -337,6 +337,15 @@ impl AttemptContext {
                     .await,
             );
         }
+        if job.is_workflow && (code == Some(0) || calls.restart.is_some()) {
+            let warning = timeout(OUTPUT_TIMEOUT, Box::pin(WorkflowRun(job).uncalled_warning()));
+            if let Ok(Some(warning)) = warning.await {
+                streams.log(&format!("warning: the job {warning}\n"));
+                let (work, warning) =
+                    (Arc::clone(&self.work), self.options.secrets.masked(&warning));
+                self.observe(&WorkerEvent::Warning { work, warning });
+            }
+        }
         let both = Arc::clone(&streams.both);
         let (found, output, stderr) = streams.end().await;
         let log = both.lock().expect("nothing panics while it is locked").end();

@@ -184,6 +184,13 @@ pub enum WorkerEvent {
         /// The reason.
         why: Lost,
     },
+    /// A job's command may be wrong, although it has succeeded.
+    Warning {
+        /// The job.
+        work: Arc<GrantedWork>,
+        /// What the job does, as the rest of a sentence.
+        warning: String,
+    },
     /// This machine could not run a job. The job was released, and the attempt doesn't count.
     LocalFailure {
         /// The reason.

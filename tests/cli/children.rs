@@ -194,11 +194,14 @@ fn a_retry_keeps_a_failure_that_the_parent_has_compensated() {
     let (user, _server) = user_and_server();
     queue(&user, "add --id j --max-attempts 1");
     let _worker = workflow(&user, &[], "items 0 | gather parts || { step R; exit 7; }");
-    assert!(job_when(&user, "failed")["error"].to_string().contains("--from parts"));
+    assert!(job_when(&user, "failed")["error"].to_string().contains("--only parts"));
     user.write("fixed", "");
     queue(&user, "retry j");
     job_when(&user, "failed");
     assert_eq!(read(&user, "ran"), "0R");
+    queue(&user, "retry j --only parts");
+    job_when(&user, "completed");
+    assert_eq!(read(&user, "ran"), "0R0");
 }
 
 #[test]

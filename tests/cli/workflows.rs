@@ -39,7 +39,7 @@ fn until_shown(user: &User, text: &str) {
 fn a_refunded_order_ships_only_if_the_operator_names_the_step() {
     let (user, _server) = user_with_job();
     let _worker = workflow(&user, "step C || exit; failing S || { code=$?; step R; exit $code; }");
-    assert!(job_when(&user, "failed")["error"].to_string().contains("queue retry j --from S"));
+    assert!(job_when(&user, "failed")["error"].to_string().contains("queue retry j --only S"));
     until_shown(
         &user,
         "S: attempt 2, a retry replays this error: ExitCode: exit code 42: no stock",
@@ -51,6 +51,21 @@ fn a_refunded_order_ships_only_if_the_operator_names_the_step() {
     queue(&user, "retry j --from S");
     job_when(&user, "completed");
     assert_eq!(read(&user, "ran"), "CSSRS");
+}
+
+#[test]
+fn retry_only_repeats_one_step_and_the_changed_path_warns() {
+    let (user, _server) = user_with_job();
+    let script = "failing A --max-attempts 1 || { code=$?; step alert; }; step B; exit $code";
+    let _worker = workflow(&user, script);
+    job_when(&user, "failed");
+    assert!(user.queue(&["retry", "j", "--only", "B"]).stderr(2).contains("failed step"));
+    user.write("fixed", "");
+    queue(&user, "retry j --only A");
+    job_when(&user, "completed");
+    assert_eq!(read(&user, "ran"), "AalertBA");
+    let warning = "ends without calling its saved steps alert";
+    assert!(queue(&user, "logs j").contains(warning) && read(&user, "log").contains(warning));
 }
 
 #[test]
@@ -291,9 +306,9 @@ fn a_retry_keeps_an_error_whose_empty_output_another_step_has_read() {
         queue step dump --max-attempts 1 -- sh -c 'cat begun; exit 42' | queue step upload -- sh -c ': > begun; cat'
         exit 42";
     let _worker = workflow(&user, script);
-    assert!(job_when(&user, "failed")["error"].to_string().contains("--from dump"));
+    assert!(job_when(&user, "failed")["error"].to_string().contains("--only dump"));
     queue(&user, "retry j");
-    assert!(job_when(&user, "failed")["error"].to_string().contains("--from dump"));
+    assert!(job_when(&user, "failed")["error"].to_string().contains("--only dump"));
 }
 
 #[test]

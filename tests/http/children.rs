@@ -58,9 +58,11 @@ async fn a_parent_gets_its_results_in_order_with_its_wait() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn why_advises_a_retry_only_if_that_reruns_the_children() {
-    for (forget, advice) in
-        [(json!(["c"]), "`queue retry j --from c` starts"), (json!([]), "a retry replays it")]
-    {
+    // The child can be retried by itself only if the parent's retry would read the set again.
+    for (forget, advice, count, skipped) in [
+        (json!(["c"]), "`queue retry j --from c` starts", 2, Value::Null),
+        (json!([]), "`queue retry j --only c` runs", 1, json!(1)),
+    ] {
         let (site, work) = started().await;
         site.settle("children", &work, json!({"name": "c", "total": 1, "items": items(1)})).await;
         site.settle("fail", &site.claim().await, json!({"retry": false})).await;
@@ -69,10 +71,14 @@ async fn why_advises_a_retry_only_if_that_reruns_the_children() {
         let why = site.get("/work/why/j").await.json()["reasons"].to_string();
         assert!(why.contains(advice), "{why}");
         let dry = site.call("/work/retry", json!({"queue": "default", "dry_run": true})).await;
-        assert_eq!(json!([dry["work_ids"], dry["skipped"]]), json!([["j"], 1]));
+        let ids = dry["work_ids"].as_array().unwrap().clone();
+        assert_eq!(json!([ids[0], ids.len(), dry["skipped"]]), json!(["j", count, skipped]));
         let dry = json!({"do": "retry", "where": {"queue": "default"}, "dry_run": true});
         let dry = site.call("/work/bulk", dry).await;
-        assert_eq!(json!([dry["work_ids"], dry["count"], dry["skipped"]]), json!([["j"], 1, 1]));
+        assert_eq!(
+            json!([dry["work_ids"], dry["count"], dry["skipped"]]),
+            json!([ids, count, skipped])
+        );
     }
 }
 

@@ -344,3 +344,24 @@ async fn heartbeat_that_overtakes_a_completion_does_not_stop_the_function() {
         .await
         .unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn skipped_saved_step_warns_in_the_jobs_log() {
+    let (site, effects) = (TestNode::start().await, Effects::default());
+    let client = client_of(&site).await;
+    let tasks = Tasks::new().on(PARENT, move |(), job| {
+        let effects = effects.clone();
+        async move {
+            if effects.0.lock().unwrap().is_empty() {
+                effects.step(&job, "ship").await?;
+            }
+            job.sleep("nap", NAP).await?;
+            Ok(Value::Null)
+        }
+    });
+    let added = PARENT.add(&client, &()).await.unwrap();
+    let worker = Worker::new(&client, ClaimRequest::new("w".parse().unwrap()));
+    worker.run_tasks_until(tasks, async { drop(added.result(TIMEOUT).await) }).await.unwrap();
+    let logs = site.get(&format!("/work/logs/{}", added.work_id)).await.json().to_string();
+    assert!(logs.contains("without calling its saved steps ship"), "{logs}");
+}

@@ -513,6 +513,11 @@ impl Expectations {
                 self.jobs[position].overridden.insert(index);
             }
         }
+        if let Some((parent, set)) = self.jobs[position].child_of {
+            // Only a set that the parent hasn't acted on may become unread. The next read shows any other.
+            let set = &mut self.jobs[parent].sets[set];
+            set.outcome.take_if(|_| std::mem::take(&mut set.is_unhandled));
+        }
         self.jobs[position].facts.insert(Fact::Retried);
         self.jobs[position].restart(self.now);
     }

@@ -115,6 +115,7 @@ fn of_action(action: &Action) -> Vec<Feature> {
         Action::OnJobs(on) => of_job_action(&on.action),
         Action::RetryJob(_)
         | Action::RetryFrom { .. }
+        | Action::RetryOnly { .. }
         | Action::RetryJobs(_)
         | Action::RetryIgnoringDependencies(_) => Feature::Retry,
         Action::MoveBack { .. } => Feature::DeadLetters,

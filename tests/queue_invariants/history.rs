@@ -131,6 +131,7 @@ pub(crate) enum JobAction {
     Retry,
     RetryIgnoringDependencies,
     RetryFrom(Option<&'static str>),
+    RetryOnly(&'static str),
     Move(Queue),
     MoveBack,
     Delay(u64),
@@ -386,7 +387,11 @@ impl Generator {
     fn step_errors(&mut self, position: usize, ms: u64) -> Vec<Step> {
         let name = self.pick(&FAILING_NAMES);
         let lose = AfterError::LoseHandler(self.pick(&[End::Fail, End::Snooze(0), End::Reveal]));
-        let retry = self.pick(&[JobAction::Retry, JobAction::RetryFrom(Some(name))]);
+        let retry = self.pick(&[
+            JobAction::Retry,
+            JobAction::RetryFrom(Some(name)),
+            JobAction::RetryOnly(name),
+        ]);
         [AfterError::Retry(ms), AfterError::Handle, self.pick(&[AfterError::Raise, lose])]
             .into_iter()
             .map(|after| Step::SaveError(position, name, after))
@@ -408,7 +413,7 @@ impl Generator {
 
     /// Children get the options of the history's features, as far as children may have them.
     fn children(&mut self, position: usize, ms: u64, features: &[Feature]) -> Vec<Step> {
-        use JobAction::{Cancel, Discard, Retry, RetryFrom};
+        use JobAction::{Cancel, Discard, Retry, RetryFrom, RetryOnly};
         let mut options: Vec<_> = features.iter().flat_map(|it| self.options(*it)).collect();
         options.retain(|it| {
             !matches!(it, JobOption::Group | JobOption::Unique(_) | JobOption::BySchedule)
@@ -427,7 +432,7 @@ impl Generator {
                 Step::StartBatch(items.clone()),
                 Step::ContinueBatches,
             ]),
-            Step::OnMember(Member::Parent, position, Retry),
+            Step::OnMember(Member::Parent, position, self.pick(&[Retry, Retry, RetryOnly(name)])),
             Step::OnMember(Member::Parent, position, self.pick(&[Cancel, Cancel, Discard, from])),
             Step::OnMember(Member::Child, position, self.pick(&[Cancel, Retry, Retry])),
         ]

@@ -500,6 +500,11 @@ impl Run {
                 from: name.map(|it| it.parse().unwrap()),
                 dependencies: Dependencies::Await,
             }),
+            JobAction::RetryOnly(name) => {
+                let (names, dependencies) = (vec![name.parse().unwrap()], Dependencies::Await);
+                self.state.version() >= 9
+                    && self.operate(Action::RetryOnly { job: id, names, dependencies })
+            }
             JobAction::MoveBack => self.operate(Action::MoveBack { job: id, by: None }),
             JobAction::Move(queue) => {
                 self.operate(change(JobChange { queue: Some(queue.name()), ..none }))
@@ -524,6 +529,11 @@ impl Run {
                 // A waiting dead letter moves back.
                 job.queue = source.filter(|_| !job.state.is_terminal()).unwrap_or(job.queue);
                 job.forget_from(name);
+                self.users.on_retry(position, false);
+            }
+            JobAction::RetryOnly(name) => {
+                job.queue = source.filter(|_| !job.state.is_terminal()).unwrap_or(job.queue);
+                job.forget_only(name);
                 self.users.on_retry(position, false);
             }
             JobAction::MoveBack => {

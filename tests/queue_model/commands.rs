@@ -566,3 +566,8 @@ impl Generator {
         Heartbeat { worker, items: items.collect() }
     }
 }
+
+/// The progress with which a worker says that this attempt's result is stored as text.
+pub(crate) fn text_note(attempt: u32) -> Bytes {
+    format!(r#"{{"quorate.result":{{"attempt":{attempt},"change":""}}}}"#).into()
+}

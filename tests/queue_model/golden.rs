@@ -562,8 +562,8 @@ version yet (docs/guarantees.md)";
 // Voters of two builds stand in one cluster, and go on with each other's logs.
 #[test]
 fn newest_version_keeps_its_rules() {
-    assert_eq!((queue::VERSION, queue::SNAPSHOT_VERSION), (8, 12), "add the new version's history");
-    assert_eq!(made_of_a_history(8, true), (156_956, 339_237_545_074_826_044), "{CHANGED}");
+    assert_eq!((queue::VERSION, queue::SNAPSHOT_VERSION), (9, 13), "add the new version's history");
+    assert_eq!(made_of_a_history(9, true), (156_715, 7_667_148_361_478_055_649), "{CHANGED}");
 }
 
 #[test]
@@ -576,6 +576,7 @@ fn older_versions_keep_their_rules() {
         (5, true, (103_349, 15_075_996_697_241_316_026)),
         (6, true, (129_666, 12_358_069_260_781_328_024)),
         (7, true, (132_359, 3_489_496_879_461_647_986)),
+        (8, true, (156_956, 339_237_545_074_826_044)),
     ] {
         assert_eq!(made_of_a_history(version, has_tokens), made, "version {version}: {CHANGED}");
     }

@@ -381,6 +381,11 @@ impl Model {
         self.version >= 8 && !self.ignores(rule)
     }
 
+    /// Whether a rule of version 9 applies.
+    fn follows_9(&self, rule: Rule) -> bool {
+        self.version >= 9 && !self.ignores(rule)
+    }
+
     /// Whether a blocked job waits for this one.
     fn is_awaited(&self, id: &JobId) -> bool {
         self.jobs.iter().any(|it| it.phase == JobState::Blocked && it.unmet.contains(id))

@@ -271,6 +271,12 @@ pub(crate) enum Rule {
     AgeAfterPageBackoff,
     ShortageCutsRowErrors,
     LostChildrenHaveErrors,
+    RetriesOfSomeKeepOtherErrors,
+    RetriesOfSomeReopenSets,
+    DeadlinesCancelChildren,
+    UnsuccessfulChildrenStay,
+    ChildrenFollowFailedParents,
+    RowsNoteText,
 }
 
 const RULES: [Rule; 39] = [
@@ -458,7 +464,7 @@ const RULES_SINCE_8: [Rule; 18] = [
 ];
 
 /// The rules that runs with workflows notice. `large/workflows.rs` has the others.
-const RULES_OF_WORKFLOWS: [Rule; 59] = [
+const RULES_OF_WORKFLOWS: [Rule; 60] = [
     Rule::FilterByStepRetry,
     Rule::UnsavedJobsFailInPlace,
     Rule::InterruptionsAreFree,
@@ -512,6 +518,7 @@ const RULES_OF_WORKFLOWS: [Rule; 59] = [
     Rule::FlushesClearUnsaved,
     Rule::ListedErrorsAreForgotten,
     Rule::HandledErrorsStay,
+    Rule::RetriesOfSomeKeepOtherErrors,
     Rule::RestartsRepeat,
     Rule::RestartsKeepSignals,
     Rule::RestartsKeepMessages,
@@ -521,7 +528,7 @@ const RULES_OF_WORKFLOWS: [Rule; 59] = [
 ];
 
 /// The rules that runs with child sets notice, by the bug that ignoring them plants.
-const RULES_OF_CHILDREN: [Rule; 32] = [
+const RULES_OF_CHILDREN: [Rule; 37] = [
     // An early callback.
     Rule::CancelsPrecedeCallbacks,
     Rule::RetrySweepsHoldWaits,
@@ -539,6 +546,7 @@ const RULES_OF_CHILDREN: [Rule; 32] = [
     Rule::ExpiriesCascade,
     Rule::CancelsPassFailedChildren,
     Rule::TimeoutsCancelChildren,
+    Rule::DeadlinesCancelChildren,
     // A changed replay.
     Rule::DeadlinesWin,
     Rule::HandledSetsStay,
@@ -549,6 +557,9 @@ const RULES_OF_CHILDREN: [Rule; 32] = [
     Rule::RetriesReachPurgedChildren,
     Rule::ReopenedSetsLoseDeadlines,
     Rule::MovingOutReopensSets,
+    Rule::RetriesOfSomeReopenSets,
+    Rule::UnsuccessfulChildrenStay,
+    Rule::ChildrenFollowFailedParents,
     // Other features.
     Rule::AncestorsKnowQueues,
     Rule::CancelsStayInReach,
@@ -561,6 +572,7 @@ const RULES_OF_CHILDREN: [Rule; 32] = [
     Rule::AgeAfterPageBackoff,
     Rule::ShortageCutsRowErrors,
     Rule::LostChildrenHaveErrors,
+    Rule::RowsNoteText,
 ];
 
 /// Within so many seeds each has to be noticed.

@@ -648,6 +648,17 @@ const CHILDREN: &[&str] = &[
     "refused: ForeignChildren",
 ];
 
+/// What came with the ninth version of the rules.
+const SINCE_9: &[&str] = &[
+    "retry of one step",
+    "retry of one set",
+    "operation: invalid only",
+    "deadline cancels the children",
+    "unsuccessful child stays",
+    "child's retry makes its set unread",
+    "row notes a text",
+];
+
 /// What only happens while a number bounds the tombstones.
 const BEFORE_5: &[&str] = &["full"];
 
@@ -659,7 +670,9 @@ pub(crate) fn assert_has_seen_everything(tally: &Tally, version: u32) {
         let since_7 = if version >= 7 { [SINCE_7, RESUMING].concat() } else { Vec::new() };
         let since_8 =
             if version >= 8 { [SINCE_8, WORKFLOWS, CHILDREN].concat() } else { Vec::new() };
-        let names = [SINCE_6, UNIQUE_JOBS, SHARE_LIMITS, GIVING_UP, &since_7, &since_8].concat();
+        let since_9 = if version >= 9 { SINCE_9 } else { &[] };
+        let names =
+            [SINCE_6, UNIQUE_JOBS, SHARE_LIMITS, GIVING_UP, &since_7, &since_8, since_9].concat();
         let seen = names.into_iter().map(|name| (name, tally.get(name).copied().unwrap_or(0)));
         let rare: Vec<_> = seen.filter(|(_, seen)| *seen < 20).collect();
         assert!(rare.is_empty(), "these cases were seen too seldom: {rare:?}");

@@ -19,7 +19,7 @@ use crate::conditions::{DISK_FULL, MEMORY_FULL};
 pub(super) const SHORT_RESULT_BYTES: usize = 256;
 
 /// The kinds of commands that clients submit, as [`kind`] names them. Claims go another way, and have their own checkers.
-pub const COMMANDS: [&str; 62] = [
+pub const COMMANDS: [&str; 63] = [
     "`add`",
     "`add` with conditions",
     "`start`",
@@ -73,6 +73,7 @@ pub const COMMANDS: [&str; 62] = [
     "`wait`",
     "`signal`",
     "`retry --from`",
+    "`retry --only`",
     "a provisional queue",
     "a step's error",
     "a workflow's wait",
@@ -235,6 +236,7 @@ fn kind_of_action(action: &Action) -> &'static str {
     match action {
         Action::RetryJob(_) => "`retry`",
         Action::RetryFrom { .. } => "`retry --from`",
+        Action::RetryOnly { .. } => "`retry --only`",
         Action::RetryIgnoringDependencies(_) => "`retry` without dependencies",
         Action::MoveBack { .. } => "`move --back`",
         Action::RetryJobs(_) => "`retry` of a queue",

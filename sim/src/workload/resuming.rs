@@ -47,7 +47,13 @@ impl Client {
                 let Some(record) = records.get_mut(&holding.job) else {
                     self.add_children(&holding, &queue).await;
                     self.run_as_workflow(&holding).await;
-                    _ = self.answer(Command::Cancel(Cancel { job: holding.job })).await;
+                    let (job, names) = (holding.job, vec![name("charge", StepName::parse)]);
+                    let cancel = Command::Cancel(Cancel { job: job.clone() });
+                    let dependencies = Dependencies::Await;
+                    let retry = self.operation(Action::RetryOnly { job, names, dependencies });
+                    for command in [cancel.clone(), retry, cancel] {
+                        _ = self.answer(command).await;
+                    }
                     continue;
                 };
                 if !self.run_attempt(&holding, record).await {

@@ -27,6 +27,7 @@ use crate::{
 const EXAMPLES: &str = "\
 Examples:
   queue retry 01J8ZQ4N3V6W1T0R5B7C9D2E4F
+  queue retry payroll --only pay-3             repeat this failed step, and no other
   queue retry order-17 --from charge           repeat this step and all later ones
   queue retry --queue mail --dry-run           show which failed jobs would be retried
   queue retry --queue mail --all
@@ -35,7 +36,10 @@ Examples:
 
 Without --all or --limit, it stops after 100 jobs. `queue errors` shows the errors of failed jobs.
 Retrying a batch also retries its unsuccessful children. So does retrying a parent, unless it has
-acted on their failure.";
+acted on their failure.
+
+After a refund or another compensation, add a new job instead of using --only, --from or --fresh:
+the job would go on as if there had been none.";
 
 /// Run failed or other finished jobs again, with all their attempts.
 ///
@@ -68,6 +72,10 @@ pub(crate) struct RetryArgs {
     #[arg(long, value_name = "NAME", value_parser = StepName::parse, requires = "work_id",
           conflicts_with_all = ["more", "filter"])]
     from: Option<StepName>,
+    /// Run this failed step, or the unsuccessful children of this call or gather, again, and keep all else. Repeatable.
+    #[arg(long, value_name = "NAME", value_parser = StepName::parse, requires = "work_id",
+          conflicts_with_all = ["more", "filter", "from", "fresh"])]
+    only: Vec<StepName>,
     #[command(flatten)]
     which: FilterArgs,
     /// Select jobs in this state. With --ignore-dependencies, the default also includes blocked jobs.
@@ -89,6 +97,7 @@ impl RetryArgs {
                     which,
                     fresh: self.fresh,
                     from: self.from,
+                    only: self.only,
                     ignore_dependencies,
                     dry_run,
                     request_id: None,
@@ -209,6 +218,7 @@ async fn retry_many(
             which,
             fresh: false,
             from: None,
+            only: Vec::new(),
             ignore_dependencies: false,
             dry_run: false,
             request_id: None,

@@ -189,7 +189,7 @@ fn refused_by_saved(job: &JobId, reason: SavedRefusal) -> ApiError {
         }
         SavedRefusal::UnsavedOutcomes => {
             let text = "ran steps that the cluster had no space to save. Check what they did, and retry it with `from` and \
-                        the first step to run again, or with `fresh`";
+                        the first step to run again, or with `fresh`, unless it has made a refund or another compensation";
             error(Code::WrongState, text).with("field", "from")
         }
         SavedRefusal::IsSet => {
@@ -222,7 +222,7 @@ fn refused_by_saved(job: &JobId, reason: SavedRefusal) -> ApiError {
             error(Code::WrongState, text)
         }
         SavedRefusal::ChildRead => {
-            let text = "is a child whose parent has read its outcome. Retry the parent, which its tag `quorate.parent` names";
+            let text = "is a child whose parent has read its outcome. `queue why` on the parent, which its tag `quorate.parent` names, says how to retry it";
             error(Code::WrongState, text)
         }
         SavedRefusal::ForeignChildren => {

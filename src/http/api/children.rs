@@ -185,5 +185,6 @@ fn row(row: RowView) -> ChildRow {
         error: row.error,
         omitted: row.is_omitted,
         omitted_reason,
+        as_text: row.is_text,
     }
 }

@@ -16,6 +16,7 @@ use crate::{
     node::{Consistency, Unavailable, ValueAtRevision},
     queue::{
         Action, Dependencies, JobId, Rejection, RequestId, RetryJobs, RetrySearch, Rev, State,
+        Version,
     },
     wire::{Done, Retried, RetryRequest, RetryResponse},
 };
@@ -38,10 +39,13 @@ async fn retry_now(
     request: RetryRequest,
     dependencies: Dependencies,
 ) -> Result<RetryResponse, Failure> {
-    let RetryRequest { which, fresh, from, request_id, .. } = request;
+    let RetryRequest { which, fresh, from, only, request_id, .. } = request;
     let (done, rev) = match which.clone() {
         Retried::Job { work_id } if fresh || from.is_some() => {
             call.operate(request_id, Action::RetryFrom { job: work_id, from, dependencies }).await?
+        }
+        Retried::Job { work_id: job } if !only.is_empty() => {
+            call.operate(request_id, Action::RetryOnly { job, names: only, dependencies }).await?
         }
         Retried::Job { work_id } if dependencies == Dependencies::Ignore => {
             call.operate(request_id, Action::RetryIgnoringDependencies(work_id)).await?
@@ -160,8 +164,13 @@ async fn dry_run_of(
     let mut skipped = None;
     let (work_ids, more, rev) = match &request.which {
         Retried::Job { work_id } => {
+            if !request.only.is_empty() {
+                call.must_follow(Version::NINTH.0).await?;
+            }
             let looked = |state: &State| {
-                if request.fresh || request.from.is_some() {
+                if !request.only.is_empty() {
+                    state.check_retry_only(work_id, &request.only, dependencies)?;
+                } else if request.fresh || request.from.is_some() {
                     state.check_retry_from(work_id, dependencies)?;
                 } else {
                     state.can_retry(work_id, dependencies)?;

@@ -59,10 +59,12 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     let waits = saved.waits().filter(|wait| is_wanted(wait.name));
     let errors = saved.errors().filter(|it| is_wanted(&it.error.name));
     let order = || saved.order().into_iter().filter(|(_, name)| is_wanted(name));
+    let optional = || saved.optional().into_iter().filter(|(_, name)| is_wanted(name));
     let body = SavedResponse {
         errors: workflow
             .then(|| errors.map(|it| (it.error.name.clone(), saved_error(&it))).collect()),
         order: workflow.then(|| order().map(|(kind, name)| (kind, name.clone())).collect()),
+        optional: workflow.then(|| optional().map(|(kind, name)| (kind, name.clone())).collect()),
         restarts: workflow.then(|| saved.restarts()),
         step_attempts: workflow.then_some(saved.step_attempts),
         read_only: saved.is_read_only,
@@ -74,7 +76,12 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
             .map(|it| {
                 (
                     it.name.clone(),
-                    SavedWait { status: it.status, value: value_of(&it), read: it.is_read },
+                    SavedWait {
+                        status: it.status,
+                        value: value_of(&it),
+                        read: it.is_read,
+                        children: it.children.map(Into::into),
+                    },
                 )
             })
             .collect(),
@@ -221,8 +228,15 @@ pub(super) async fn wait(mut call: Call) -> Result<Reply, Failure> {
         WaitStatus::Signalled => stored_value(&call, &holding, Some(&name), find).await?,
         WaitStatus::Waiting | WaitStatus::TimedOut => json(None),
     };
+    let mut children = None;
+    if status == WaitStatus::TimedOut && workflow && !sleep {
+        let counts =
+            |state: &State| Some(state.children(&work_id)?.set(Some(&name))?.counts.into());
+        let counts = call.server.handle.read(Consistency::Stale, call.hold, counts).await;
+        children = counts.ok().and_then(|it| it.value);
+    }
     let duplicate = once == CallEffect::Duplicate;
-    Ok(Reply::ok(&WaitResponse { status, work_id, value, duplicate, rev }).at(rev))
+    Ok(Reply::ok(&WaitResponse { status, work_id, value, children, duplicate, rev }).at(rev))
 }
 
 pub(super) async fn restart(mut call: Call) -> Result<Reply, Failure> {

@@ -130,7 +130,8 @@ fn action_refused_from(action: &Action) -> Pressure {
         | Action::RetryJobs(_)
         | Action::RetryIgnoringDependencies(_)
         | Action::MoveBack { .. }
-        | Action::RetryFrom { .. } => Pressure::NoClaims,
+        | Action::RetryFrom { .. }
+        | Action::RetryOnly { .. } => Pressure::NoClaims,
         // An operator may need these to get a backlog going, but there is no limit to the queues, pauses and workers that they create.
         Action::SetQueue(_)
         | Action::PlaceQueue { .. }
@@ -243,6 +244,7 @@ fn action_extra_cost(action: &Action) -> ExtraCommandCost<'_> {
         | Action::RetryIgnoringDependencies(_)
         | Action::MoveBack { .. }
         | Action::RetryFrom { .. }
+        | Action::RetryOnly { .. }
         | Action::DiscardJob(_)
         | Action::DiscardJobs(_)
         | Action::SetQueue(_)
@@ -382,7 +384,8 @@ mod tests {
             | Action::RetryJobs(_)
             | Action::RetryIgnoringDependencies(_)
             | Action::MoveBack { .. }
-            | Action::RetryFrom { .. } => Pressure::NoClaims,
+            | Action::RetryFrom { .. }
+            | Action::RetryOnly { .. } => Pressure::NoClaims,
             Action::SetQueue(_)
             | Action::PlaceQueue { .. }
             | Action::CreateProvisionalQueue(_)

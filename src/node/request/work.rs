@@ -229,6 +229,7 @@ fn steps(command: &Command) -> usize {
             }
             Action::OnJobs(on) => on.jobs.len().max(1),
             Action::RetryFrom { .. } => STEPS_TO_FORGET,
+            Action::RetryOnly { names, .. } => STEPS_TO_FORGET + names.len() * STEPS_TO_SAVE,
             _ => 1,
         },
         Command::Start(_)
@@ -271,7 +272,7 @@ mod tests {
     use super::*;
     use crate::{
         node::samples,
-        queue::{Add, Complete},
+        queue::{Add, Complete, NewJob},
     };
 
     #[test]
@@ -291,10 +292,8 @@ mod tests {
     // types. Claim: the look-ups count as steps, so such commands don't all go into one entry.
     #[test]
     fn what_a_command_has_looked_up_counts_as_its_work() {
-        let waiting = || crate::queue::NewJob {
-            depends_on: vec![samples::id("other"); 999],
-            ..samples::new_job("j")
-        };
+        let waiting =
+            || NewJob { depends_on: vec![samples::id("other"); 999], ..samples::new_job("j") };
         let add = Command::Add(Add { jobs: vec![waiting()] });
         let Command::Complete(complete) = samples::complete("j", 1) else { panic!("it is one") };
         let complete = Command::Complete(Complete { then: vec![waiting()], ..complete });

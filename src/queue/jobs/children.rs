@@ -5,13 +5,12 @@ mod pages;
 mod queues;
 mod sweeps;
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
+use memchr::memmem;
 
 use crate::{
-    AttemptEnd, CHILD_ERROR_BYTES, Change, Job, JobNumber, JobState, Rejection,
-    SET_RESULT_BYTES_MAX, SavedRefusal, SetId, State, StepName, Token, WaitStatus,
+    AttemptEnd, CHILD_ERROR_BYTES, Change, ChildRow, Job, JobNumber, JobState, Rejection,
+    SET_RESULT_BYTES_MAX, SavedRefusal, SetId, State, StepName, Version, WaitStatus,
     jobs::shortage::SHORT_ERROR_BYTES,
     model::{
         children::{ChildSet, RowKey, Sweep},
@@ -26,6 +25,21 @@ const LOST: &str = "its last attempt timed out or lost its worker";
 fn was_lost(job: &Job) -> bool {
     let end = job.attempts.last().and_then(|attempt| attempt.ended.as_ref());
     end.is_some_and(|end| matches!(end.how, AttemptEnd::Expired | AttemptEnd::WorkerDown))
+}
+
+/// Whether a job's result is a string, and the progress has its worker's note that this attempt returned something else.
+fn is_result_text(job: &Job) -> bool {
+    let has_note = || {
+        let (report, attempt) = (job.report()?, job.attempts.last()?.number);
+        let progress = report.progress.as_ref()?;
+        report.result.as_ref().filter(|result| result.starts_with(b"\""))?;
+        let key = br#""quorate.result""#;
+        // Workers write JSON with and without spaces.
+        let rest = progress[memmem::find(progress, key)? + key.len()..].iter().take(64);
+        let rest: Vec<u8> = rest.copied().filter(|byte| !byte.is_ascii_whitespace()).collect();
+        rest.starts_with(format!(r#":{{"attempt":{attempt},"#).as_bytes()).then_some(())
+    };
+    has_note().is_some()
 }
 
 impl State {
@@ -71,9 +85,14 @@ impl State {
         let exceeds =
             |result: &mut Bytes| set.result_bytes + result.len() as u64 > SET_RESULT_BYTES_MAX;
         let is_omitted = end == Some(EndState::Completed) && text.take_if(exceeds).is_some();
+        let is_text = end == Some(EndState::Completed)
+            && self.version >= Version::NINTH
+            && is_result_text(job);
+        let flags =
+            (ChildRow::OMITTED * u8::from(is_omitted)) | (ChildRow::AS_TEXT * u8::from(is_text));
         let (before, after, result_bytes) = self.edit_row(key, |row| {
             let before = row.state();
-            (row.end, row.text, row.is_omitted) = (end, text, is_omitted);
+            (row.end, row.text, row.flags) = (end, text, flags);
             (before, row.state(), row.result_bytes())
         });
         let mut is_first_or_last = false;
@@ -138,16 +157,46 @@ impl State {
         });
     }
 
-    /// Lets a retry after this attempt make the named sets unread.
-    pub(super) fn mark_unhandled_sets(
-        &mut self,
-        parent: JobNumber,
-        token: Token,
-        names: &BTreeSet<&StepName>,
-    ) {
-        self.edit_sets(parent, |set| {
-            set.unhandled_in = (set.is_read && names.contains(&set.name)).then_some(token);
+    /// Cancels the children that a parent waits for, if their deadline has passed. The parent may not run for a long time.
+    pub(super) fn cancel_late_children(&mut self, parent: JobNumber) {
+        let wait = self.job_numbered(parent).current_wait();
+        let late = wait.filter(|wait| {
+            self.version >= Version::NINTH
+                && wait.status(self.promised_clock()) == WaitStatus::TimedOut
         });
+        if let Some((id, _)) = late.and_then(|wait| self.set_named(parent, &wait.name)) {
+            self.edit_set(id, ChildSet::cancel);
+        }
+    }
+
+    /// Whether a retry of the parent would make a read set unread now. So would a retry of one of its children. If a grandparent
+    /// has read the parent's failure, it may have compensated that, so only a retry from above is safe.
+    fn may_unread(&self, id: SetId, set: &ChildSet) -> bool {
+        let parent = self.job_numbered(id.parent);
+        self.version >= Version::NINTH
+            && self.state_now(parent).is_terminal()
+            && set.is_reopened_after(parent.last_token())
+            && self.set_of_child(id.parent).is_none_or(|(_, above)| !above.is_read)
+    }
+
+    /// Makes the set of a child unread, because the child is retried. The parent's own retry continues from there.
+    pub(super) fn unread_set_of(&mut self, child: JobNumber) {
+        let read =
+            self.set_of_child(child).filter(|(id, set)| set.is_read && self.may_unread(*id, set));
+        let Some((id, name)) = read.map(|(id, set)| (id, set.name.clone())) else { return };
+        self.edit_set(id, |set| (set.is_read, set.unhandled_in) = (false, None));
+        if let Some(saved) = self.job_mut(id.parent).saved_mut() {
+            let position = saved.enter_wait(&name);
+            saved.waits[position].is_read = false;
+        }
+    }
+
+    /// Whether a finished job stays, because a retry of its parent could run it again.
+    pub(crate) fn is_kept_for_parent(&self, child: JobNumber) -> bool {
+        self.version >= Version::NINTH
+            && self.set_of_child(child).is_some()
+            && self.job_numbered(child).state() != JobState::Completed
+            && self.can_run_again(child)
     }
 
     /// Makes the sets unread that the job's last attempt left unhandled. All unread sets lose their deadlines, and if the job
@@ -222,7 +271,9 @@ impl State {
         let has_completed = job.state() == JobState::Completed;
         match self.set_of_child(job.number) {
             Some(_) if has_completed => Some(SavedRefusal::ChildCompleted),
-            Some((_, set)) if set.is_read => Some(SavedRefusal::ChildRead),
+            Some((id, set)) if set.is_read && !self.may_unread(id, set) => {
+                Some(SavedRefusal::ChildRead)
+            }
             _ => (has_completed && self.is_batch(job.number)).then_some(SavedRefusal::IsBatch),
         }
     }

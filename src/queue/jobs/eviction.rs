@@ -34,7 +34,8 @@ impl RetainedResult {
 impl State {
     /// Removes up to `jobs` finished jobs before the end of their retention, because memory is short. The jobs that ended first
     /// are removed first. When no job is left, their results are removed in the same order. Failed jobs stay, and so do jobs
-    /// that others depend on. Replies with the number of steps; 0 if nothing is left to remove.
+    /// that others depend on. Unsuccessful children stay until the cluster refuses new jobs.
+    /// Replies with the number of steps; 0 if nothing is left to remove.
     pub(crate) fn evict_finished(&mut self, room: EvictFinishedJobs) -> CommandReply {
         let most = room.most.min(self.limits.steps_max);
         let mut left = most;
@@ -48,6 +49,9 @@ impl State {
         if let Some(number) = self.indexes.timers.first_to_leave(before) {
             if self.is_needed(number) || self.has_fresh_rows(self.job_numbered(number)) {
                 self.retain_anew(number);
+            } else if !self.is_short && self.is_kept_for_parent(number) {
+                // A parent may have a million, which must not be due again in a second.
+                self.retain_for(number, self.limits.retention_ms + self.limits.retention_ms / 60);
             } else {
                 self.bury(number);
             }

@@ -176,6 +176,7 @@ impl State {
         if self.ends_as_superseded(self.job_numbered(number)) {
             return self.cancel_job(number, changes);
         }
+        self.cancel_late_children(number);
         self.transition(number, changes, |job| {
             job.phase = Phase::Pending;
             if let Some(saved) = job.saved_mut() {
@@ -197,7 +198,7 @@ impl State {
         let Some(number) = due.filter(|_| self.can_add_tombstones()) else { return false };
         if self.becomes_dead_letter(self.job_numbered(number)) {
             self.keep_dead_letter(number);
-        } else if self.is_needed(number) {
+        } else if self.is_needed(number) || self.is_kept_for_parent(number) {
             self.retain_anew(number);
         } else {
             self.bury(number);
@@ -213,7 +214,12 @@ impl State {
 
     /// Keeps a finished job for another retention period.
     pub(crate) fn retain_anew(&mut self, number: JobNumber) {
-        let reap_at = self.clock.after(self.limits.retention_ms);
+        self.retain_for(number, self.limits.retention_ms);
+    }
+
+    /// Keeps a finished job for this long from now.
+    pub(crate) fn retain_for(&mut self, number: JobNumber, ms: u64) {
+        let reap_at = self.clock.after(ms);
         self.adjust(number, |job| {
             if let Phase::Ended(ending) = &mut job.phase {
                 ending.reap_at = reap_at;

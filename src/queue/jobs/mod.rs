@@ -23,6 +23,7 @@ mod mailbox;
 pub(crate) mod removed;
 pub(crate) mod retention;
 pub(crate) mod retry;
+mod retry_only;
 pub(crate) mod retry_search;
 mod saves;
 pub(crate) mod settle;

@@ -77,8 +77,23 @@ impl State {
         Ok(number)
     }
 
+    /// Carries out a retry that [`State::check_retry_from`] has accepted.
+    pub(super) fn put_or_move_back(
+        &mut self,
+        id: &JobId,
+        number: JobNumber,
+        dependencies: Dependencies,
+        changes: &mut Vec<Change>,
+    ) -> Result<(), Rejection> {
+        if self.is_waiting_dead_letter(id) {
+            return self.move_back(id, None, changes).map(drop);
+        }
+        self.put_back(number, dependencies, changes);
+        Ok(())
+    }
+
     /// Whether a retry that says where the job resumes moves it back. A dead letter can't save steps where it is.
-    pub(super) fn is_waiting_dead_letter(&self, id: &JobId) -> bool {
+    fn is_waiting_dead_letter(&self, id: &JobId) -> bool {
         let Some(FoundJobOrTombstone::Job(job)) = self.find(id) else { return false };
         self.version >= Version::EIGHTH
             && job.dead_letter_of().is_some()
@@ -145,6 +160,7 @@ impl State {
         changes: &mut Vec<Change>,
     ) {
         self.spare(number, changes);
+        self.unread_set_of(number);
         if self.job_numbered(number).state() == JobState::Completed {
             self.start_over(number);
         }

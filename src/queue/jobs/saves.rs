@@ -195,11 +195,7 @@ impl State {
         let number = self.check_retry_from(id, dependencies)?;
         let first = self.can_forget(id, from)?;
         self.edit_sets(number, |set| set.unhandled_in = None);
-        if self.is_waiting_dead_letter(id) {
-            self.move_back(id, None, changes)?;
-        } else {
-            self.put_back(number, dependencies, changes);
-        }
+        self.put_or_move_back(id, number, dependencies, changes)?;
         if self.job_numbered(number).saved().is_some() {
             let mut waits = BTreeSet::new();
             self.edit_saved(number, |saved| {

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use crate::{
     AttemptMark, CallEffect, Change, Checkpoint, ClockMs, CommandReply, Job, JobNumber, JobState,
     LeaseRef, Rejection, Release, ReleaseWithDetails, Restart, SAVED_VALUE_BYTES_MAX, SavedRefusal,
-    State, StepError, StepFailure, WorkflowState,
+    State, StepError, StepFailure, StepName, Token, WorkflowState,
     jobs::{
         idempotency::{LeaseHolderCall, NewOrRepeatedCall},
         mailbox::signal_key,
@@ -142,16 +142,21 @@ impl State {
         match mark {
             AttemptMark::Unsaved(true) => job.flag_last_attempt(AttemptFlags::UNSAVED),
             AttemptMark::Unsaved(false) => job.unflag_last_attempt(AttemptFlags::UNSAVED),
-            AttemptMark::Forget(names) => {
-                let mut names: BTreeSet<_> = names.iter().collect();
-                let workflow = job.saved_mut().and_then(|saved| saved.workflow.as_mut());
-                for error in workflow.into_iter().flat_map(|it| &mut Arc::make_mut(it).errors) {
-                    error.unhandled_in = names.remove(&error.name).then_some(holding.token);
-                }
-                self.mark_unhandled_sets(number, holding.token, &names);
-            }
+            AttemptMark::Forget(names) => self.mark_unhandled(number, holding.token, names),
         }
         Ok(reply)
+    }
+
+    /// Lets a retry after this attempt forget the outcomes of these failed steps and child sets, and of no others.
+    pub(super) fn mark_unhandled(&mut self, number: JobNumber, token: Token, names: &[StepName]) {
+        let mut names: BTreeSet<_> = names.iter().collect();
+        let workflow = self.job_mut(number).saved_mut().and_then(|saved| saved.workflow.as_mut());
+        for error in workflow.into_iter().flat_map(|it| &mut Arc::make_mut(it).errors) {
+            error.unhandled_in = names.remove(&error.name).then_some(token);
+        }
+        self.edit_sets(number, |set| {
+            set.unhandled_in = (set.is_read && names.contains(&set.name)).then_some(token);
+        });
     }
 
     pub(crate) fn restart(

@@ -139,8 +139,8 @@ pub struct ChildRow {
     pub(crate) end: Option<EndState>,
     /// The result of a completed child, or else the start of its error.
     pub(crate) text: Option<Bytes>,
-    /// Whether the result exceeded [`SET_RESULT_BYTES_MAX`].
-    pub(crate) is_omitted: bool,
+    /// [`ChildRow::OMITTED`] and [`ChildRow::AS_TEXT`]. Log version 8 has only the first, so the byte is its `bool`.
+    pub(crate) flags: u8,
 }
 
 impl AddChildren {
@@ -225,6 +225,11 @@ impl ChildSet {
 }
 
 impl ChildRow {
+    /// The result exceeded [`SET_RESULT_BYTES_MAX`].
+    pub(crate) const OMITTED: u8 = 1;
+    /// The child's worker stored its result as text, because that had no JSON form.
+    pub(crate) const AS_TEXT: u8 = 1 << 1;
+
     pub(crate) fn state(&self) -> Option<JobState> {
         self.end.map(EndState::state)
     }

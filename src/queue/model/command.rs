@@ -642,6 +642,15 @@ pub enum Action {
     CreateProvisionalQueue(QueueName),
     /// Sets how long finished jobs and their ids stay.
     SetRetention(SetRetention),
+    /// Retries a finished job, and forgets only some of its failures.
+    RetryOnly {
+        /// The job.
+        job: JobId,
+        /// The failed steps and child sets that run again.
+        names: Vec<StepName>,
+        /// What to do about dependencies that haven't completed.
+        dependencies: Dependencies,
+    },
 }
 
 /// Changes to all settings of a queue.

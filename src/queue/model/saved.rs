@@ -151,6 +151,10 @@ pub struct SavedState {
     /// A snapshot stores it after the rest.
     #[serde(skip)]
     pub(crate) workflow: Option<Arc<WorkflowState>>,
+    /// The places in the order of saves after the first number and up to the second. They followed a failure that an operator
+    /// has retried, so the job may no longer call them. A snapshot stores it after the rest.
+    #[serde(skip)]
+    pub(crate) optional: (u64, u64),
 }
 
 /// The value of a step or a signal.

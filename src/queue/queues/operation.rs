@@ -141,6 +141,9 @@ impl State {
             Action::RetryFrom { job, from, dependencies } => {
                 self.retry_from(job, from.as_ref(), *dependencies, changes)
             }
+            Action::RetryOnly { job, names, dependencies } => {
+                self.retry_only(job, names, *dependencies, changes)
+            }
             Action::MoveBack { job, by } => self.move_back(job, by.as_ref(), changes),
             Action::RetryJobs(retry) => self.retry_jobs(retry, changes),
             Action::SetQueue(set) => self.set_queue(&set.clone().into(), changes),
@@ -184,6 +187,7 @@ impl State {
         let kept_free = match action {
             Action::RetryJob(_)
             | Action::RetryFrom { .. }
+            | Action::RetryOnly { .. }
             | Action::RetryIgnoringDependencies(_) => 1,
             Action::RetryJobs(retry) => u64::from(retry.limit),
             // Tokens that only add jobs may create queues. They must leave capacity for their own revocation.

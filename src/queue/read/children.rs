@@ -59,6 +59,8 @@ pub struct RowView {
     pub error: Option<String>,
     /// Whether the child's result is no longer known.
     pub is_omitted: bool,
+    /// Whether the child's worker stored its result as text, because that had no JSON form.
+    pub is_text: bool,
 }
 
 impl<'a> ChildrenView<'a> {
@@ -107,6 +109,7 @@ impl SetView<'_> {
                     result: None,
                     error: None,
                     is_omitted: true,
+                    is_text: false,
                 };
                 return is_wanted(state).then_some(evicted);
             };
@@ -131,14 +134,16 @@ impl State {
             }
             FoundJobOrTombstone::Tombstone(number, _) => self.result_of(number),
         };
-        let text = if row.is_omitted { of_child() } else { row.text.clone() };
+        let (is_omitted, is_text) =
+            (row.flags & ChildRow::OMITTED != 0, row.flags & ChildRow::AS_TEXT != 0);
+        let text = if is_omitted { of_child() } else { row.text.clone() };
         let (result, error) = match row.state() {
             Some(JobState::Completed) => (text, None),
             _ => (None, text.map(|error| String::from_utf8_lossy(&error).into_owned())),
         };
         let (job, is_omitted) =
-            (Some((row.id.clone(), row.queue.clone())), row.is_omitted && result.is_none());
-        RowView { index, job, state: row.state(), result, error, is_omitted }
+            (Some((row.id.clone(), row.queue.clone())), is_omitted && result.is_none());
+        RowView { index, job, state: row.state(), result, error, is_omitted, is_text }
     }
 
     /// For how long a worker should release a workflow instead of starting it, ms. In a shortage, new parents would use up the

@@ -1,6 +1,9 @@
 //! Reads what a job has saved.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -159,6 +162,21 @@ impl SavedView {
             .collect();
         order.sort_by_key(|(sequence, ..)| *sequence);
         order.into_iter().map(|(_, kind, name)| (kind, name)).collect()
+    }
+
+    /// The steps and waits that the job need not call: early signals, and what followed a failure that an operator has retried.
+    pub fn optional(&self) -> Vec<(OutcomeKind, &StepName)> {
+        let Some(saved) = &self.saved else { return Vec::new() };
+        let follows = |sequence| saved.optional.0 < sequence && sequence <= saved.optional.1;
+        let signals: BTreeSet<_> = self.signals().iter().map(|it| &it.name).collect();
+        let values = saved.steps.iter().map(|it| (it.sequence, &it.name));
+        let errors = saved.workflow().errors.iter().map(|it| (it.sequence, &it.name));
+        let steps = values.chain(errors).filter(|it| follows(it.0));
+        let waits = saved.waits.iter().filter(|it| {
+            follows(it.sequence) || it.deadline.is_none() && signals.contains(&it.name)
+        });
+        let waits = waits.map(|it| (OutcomeKind::Wait, &it.name));
+        steps.map(|it| (OutcomeKind::Step, it.1)).chain(waits).collect()
     }
 
     /// The waits and signals, oldest first.

@@ -56,7 +56,9 @@ const ATTEMPT: StateFootprint = size(240, 76);
 /// An attempt that ended in a shortage, with the longest error. It isn't in the index of claims, and shares its names.
 const SHORT_ATTEMPT: StateFootprint = size(144 + SHORT_ERROR_BYTES, 78 + SHORT_ERROR_BYTES);
 const HOLDS: StateFootprint = size(24, 26);
-const SAVED: StateFootprint = size(168, 70);
+const SAVED: StateFootprint = size(184, 70);
+/// The record of [`SavedState::optional`].
+const OPTIONAL: StateFootprint = size(0, 36);
 const SAVED_VALUE: StateFootprint = size(104, 32);
 const WAIT: StateFootprint = size(112, 45);
 const WORKFLOW: StateFootprint = size(200, 105);
@@ -339,6 +341,7 @@ impl EstimateFootprint for SavedState {
         SAVED
             + SAVED_VALUE * values
             + WAIT * self.waits.len()
+            + OPTIONAL * usize::from(self.optional.1 > 0)
             + text(self.value_bytes + self.value_name_bytes + self.wait_name_bytes)
             + self.workflow.as_deref().map(WorkflowState::weigh).unwrap_or_default()
     }

@@ -45,6 +45,9 @@ fn each_bad_field_is_named() {
         (r#"{"queue":"q","limit":1001}"#, "limit"),
         (r#"{"queue":"q","dry_run":"yes"}"#, "dry_run"),
         (r#"{"queue":"q","all":true}"#, "all"),
+        (r#"{"queue":"q","only":["a"]}"#, "only"),
+        (r#"{"work_id":"j","only":[]}"#, "only"),
+        (r#"{"work_id":"j","only":["a"],"from":"a"}"#, "only"),
     ] {
         let error = RetryRequest::parse(body.as_bytes()).unwrap_err();
         assert_eq!(error.details["field"], field, "{body}");

@@ -11,7 +11,6 @@ use super::{
 };
 use crate::{
     client::ClientError,
-    queue::OutcomeKind,
     wire::{Code, SavedResponse},
     worker::{
         attempt_dir::Marker,
@@ -93,6 +92,12 @@ impl WorkflowRun<'_> {
         }
     }
 
+    /// The warning for a run that completes or restarts without having called all saved steps.
+    pub(in crate::worker) async fn uncalled_warning(self) -> Option<String> {
+        let saved = self.0.saved(None).await.ok()?;
+        saved.uncalled_warning(|kind, name| self.0.local.was_called(&(kind, name.clone())))
+    }
+
     /// Tries to save what a shortage has left unsaved, because a release or a failure would otherwise end the job.
     pub(in crate::worker) async fn flush(self) -> bool {
         matches!(self.0.flush(None).await, Ok(Some(_)))
@@ -147,7 +152,7 @@ impl WorkflowRun<'_> {
                 && let Some(step) = kept.iter().rfind(|step| step.has_code(code))
             {
                 failure.error = format!(
-                    "{}\na retry replays this error; `queue retry {} --from {}` runs that step and all later ones again, so \
+                    "{}\na retry replays this error; `queue retry {} --only {}` runs that step again, so \
                      don't use it after a refund or another compensation",
                     failure.error, self.0.id, step.name.1
                 );
@@ -161,8 +166,7 @@ impl WorkflowRun<'_> {
     /// may have succeeded on its empty output.
     fn was_passed(self, step: &CallName, saved: &SavedResponse, piped: &[CallName]) -> bool {
         let later = saved.order.iter().flatten().skip_while(|it| *it != step).cloned();
-        let retried = saved.errors.iter().flatten().filter(|(_, error)| !error.is_final);
-        later.chain(retried.map(|(name, _)| (OutcomeKind::Step, name.clone()))).any(|name| {
+        later.chain(saved.open_calls()).any(|name| {
             !self.0.local.was_called(&name)
                 || piped.contains(&name) && saved.steps.contains_key(&name.1)
         })

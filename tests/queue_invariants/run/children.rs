@@ -261,6 +261,11 @@ impl Run {
         let above = self.users.jobs[position].child_of;
         let cascade = above.and_then(|(parent, set)| self.users.jobs[parent].sets[set].cascade);
         let job = &mut self.users.jobs[position];
+        // Since log version 9, only an operator or a shortage removes an unsuccessful child.
+        let may_rerun = is_retained
+            || self.state.version() >= 9
+                && !job.is(Fact::Discarded)
+                && !self.sent.contains(&Feature::Shortage);
         match cascade {
             Some(Cascade::Cancel | Cascade::Drop) => {
                 job.facts.extend((state == JobState::Cancelled).then_some(Fact::Final));
@@ -268,7 +273,7 @@ impl Run {
                 let holds = state.is_terminal();
                 self.users.require_of(position, NoOrphans, holds, "outlives its parent's wait");
             }
-            Some(Cascade::Retry) if job.has_failed() && is_retained && !job.is(Fact::Unsaved) => {
+            Some(Cascade::Retry) if job.has_failed() && may_rerun && !job.is(Fact::Unsaved) => {
                 self.users.on_retry(position, false);
                 let holds = !state.is_terminal();
                 self.users.require_of(position, RetriesReachChildren, holds, "wasn't retried");
@@ -283,10 +288,14 @@ impl Run {
         let mut has_woken = false;
         for set in job.sets.iter_mut().filter(|set| !set.is_dropped) {
             has_woken |= set.is_awaited && state != JobState::Scheduled;
+            let is_late = set.is_awaited
+                && state == JobState::Pending
+                && set.timeout_at.is_some_and(|at| at <= now)
+                && set.cascade.is_none();
             let is_saved = job.saved.iter().any(|it| it.name == set.name);
             if !keeps_sets || !is_saved && state != JobState::Completed {
                 (set.is_dropped, set.cascade) = (true, Some(Cascade::Drop));
-            } else if is_called_off {
+            } else if is_called_off || is_late && self.state.version() >= 9 {
                 set.cascade = Some(Cascade::Cancel);
             }
         }

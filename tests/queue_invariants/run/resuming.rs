@@ -36,6 +36,15 @@ impl Job {
         });
     }
 
+    pub(super) fn forget_only(&mut self, name: &str) {
+        self.sets.iter_mut().for_each(|set| set.is_unhandled = set.name == name);
+        let is_set = self.set_named(name).is_some();
+        self.saved.retain(|it| it.name != name || is_set);
+        for error in self.saved.iter_mut().filter(|it| it.retention == Retention::UnhandledError) {
+            error.retention = Retention::Usual;
+        }
+    }
+
     pub(super) fn with_its_token(&self, command: Command) -> Vec<Command> {
         let is_restricted = self.add.by_token && self.queue != Queue::Dead;
         vec![if is_restricted { calls::by_token(command) } else { command }]

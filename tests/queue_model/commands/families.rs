@@ -6,9 +6,9 @@ use std::sync::Arc;
 use queue::{
     Action, Add, AddChildren, AddWithConditions, AttemptMark, Cancel, CancelByToken, Claim,
     Command, Complete, Conditions, ConfigureQueue, Delay, Dependencies, EvictFinishedJobs, Fail,
-    Grant, JobId, JobState, LeaseRef, NewJob, OnDependencyFailure, Patch, QueueName,
-    QueueRestriction, Release, Restart, Retry, RetryJobs, SetId, SetLease, SetOwner, SetQueue,
-    Signal, State, StepName, Wait, WorkflowWait,
+    Grant, Heartbeat, HeartbeatItem, JobId, JobState, LeaseRef, NewJob, OnDependencyFailure, Patch,
+    QueueName, QueueRestriction, Release, Restart, Retry, RetryJobs, SetId, SetLease, SetOwner,
+    SetQueue, Signal, State, StepName, Wait, WorkflowWait,
 };
 
 use super::Generator;
@@ -269,7 +269,14 @@ impl Generator {
                 Command::Fail(Fail { holding, error, retry })
             }
             _ => {
-                let result = (!self.one_in(4)).then(|| traits.to_string().into());
+                let mut result = (!self.one_in(4)).then(|| traits.to_string().into());
+                if self.profile.version >= 9 && self.one_in(3) {
+                    let progress = Some(super::text_note(self.one_of(&[1, 1, 2])));
+                    let beat = HeartbeatItem { holding: holding.clone(), lease_ms: None, progress };
+                    commands
+                        .push(Command::Heartbeat(Heartbeat { worker: None, items: vec![beat] }));
+                    result = self.one_in(2).then(|| "\"text\"".into()).or(result);
+                }
                 Command::Complete(Complete { holding, result, then: Vec::new() })
             }
         };
@@ -343,6 +350,9 @@ impl Generator {
             27 => {
                 let room = EvictFinishedJobs { most: 600, with_results: false };
                 return commands.extend([cancel, Command::MakeRoom(room)]);
+            }
+            28..=32 if self.profile.version >= 9 => {
+                Action::RetryOnly { job, names: vec![name], dependencies: Dependencies::Await }
             }
             _ => Action::RetryJob(job),
         };

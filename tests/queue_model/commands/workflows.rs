@@ -181,6 +181,10 @@ impl Generator {
         let action = match self.below(8) {
             0 => Action::MoveBack { job, by: None },
             1 => Action::RetryJobs(RetryJobs { queue: queue(), state: JobState::Failed, limit: 3 }),
+            4 | 5 if self.profile.version >= 9 => {
+                let names = (0..=self.below(5) / 4).map(|_| self.step_name()).collect();
+                Action::RetryOnly { job, names, dependencies: Dependencies::Await }
+            }
             2..=4 => Action::RetryJob(job),
             _ => {
                 let from = (!self.one_in(3)).then(|| self.wait_name());

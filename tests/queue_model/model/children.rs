@@ -161,9 +161,14 @@ impl Model {
             fitting.map(|it| it.1).collect()
         });
         let result = job.result.clone().filter(|_| job.phase == JobState::Completed);
+        let note = job.attempts.last().map(|it| crate::commands::text_note(it.number));
+        let is_text = self.follows_9(Rule::RowsNoteText)
+            && result.as_ref().is_some_and(|it| it.starts_with(b"\""))
+            && job.progress == note;
+        self.encounter_if(is_text, "row notes a text");
         let was_idle = self.sets[set].counts().unfinished == 0;
         let view = &mut self.sets[set].rows[index].view;
-        (view.state, view.result, view.error) = (state, result, error);
+        (view.state, view.result, view.error, view.is_text) = (state, result, error, is_text);
         self.encounter_if(state == Some(JobState::Expired), "child expired");
         if was_idle != (self.sets[set].counts().unfinished == 0) && !is_dropped {
             self.settle_set(set);
@@ -329,7 +334,54 @@ impl Model {
             return Some(SavedRefusal::ChildCompleted);
         }
         let is_read = self.wait_of(set).1.is_read && !self.ignores(Rule::ReadOutcomesStay);
-        is_read.then_some(SavedRefusal::ChildRead)
+        (is_read && !self.would_reopen(set)).then_some(SavedRefusal::ChildRead)
+    }
+
+    /// Whether a retry of the parent is possible now, and would reopen this read set.
+    fn would_reopen(&self, set: usize) -> bool {
+        let parent = &self.jobs[self.wait_of(set).0];
+        self.follows_9(Rule::ChildrenFollowFailedParents)
+            && parent.state_seen().is_terminal()
+            && self.sets[set].listed_by.is_some_and(|token| Some(token) == parent.last_token())
+            && !self.set_above(parent).is_some_and(|above| self.wait_of(above).1.is_read)
+    }
+
+    /// A child is about to be retried, so its parent hasn't read its outcome.
+    pub(super) fn unread_set_above(&mut self, child: usize) {
+        let set = self.set_above(&self.jobs[child]).filter(|set| self.would_reopen(*set));
+        let Some((set, (at, wait))) = set.map(|set| (set, self.wait_of(set))) else { return };
+        self.encounter("child's retry makes its set unread");
+        self.sets[set].listed_by = None;
+        self.store_wait(at, WaitItem { is_read: false, ..wait }, false);
+    }
+
+    /// Whether a job has a set with this name that has timed out, or has unsuccessful children.
+    pub(super) fn has_failed_set(&self, job: &Job, name: &StepName) -> bool {
+        self.set_named(job, name).is_some_and(|set| {
+            self.sets[set].counts().unsuccessful() > 0
+                || self.status_of(&self.wait_of(set).1) == WaitStatus::TimedOut
+        })
+    }
+
+    /// A job is about to wake. If that is the deadline of a set, the children are cancelled.
+    pub(super) fn cancel_late_children(&mut self, at: usize) {
+        let job = &self.jobs[at];
+        if let Some(set) = job.waiting_for().and_then(|name| self.set_named(job, name))
+            && self.status_of(&self.wait_of(set).1) == WaitStatus::TimedOut
+            && self.follows_9(Rule::DeadlinesCancelChildren)
+        {
+            self.cancel_set(set, "deadline cancels the children");
+        }
+    }
+
+    /// Whether a finished job is a child that its parent's retry could run again.
+    pub(super) fn stays_for_parent(&self, at: usize) -> bool {
+        let job = &self.jobs[at];
+        self.follows_9(Rule::UnsuccessfulChildrenStay)
+            && job.phase != JobState::Completed
+            && self.set_above(job).is_some()
+            && !job.is_unsaved
+            && self.existing(&job.new.queue).is_ok()
     }
 
     /// A job is in a new queue. If it is a child, its row and all sets above it learn of that.

@@ -109,6 +109,7 @@ impl Model {
         match &operation.action {
             Action::RetryJob(id)
             | Action::RetryFrom { job: id, .. }
+            | Action::RetryOnly { job: id, .. }
             | Action::RetryIgnoringDependencies(id) => {
                 let at = self.position_of(id);
                 let is_purged = at.is_some_and(|at| self.jobs[at].purge.is_some());

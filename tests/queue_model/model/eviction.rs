@@ -45,6 +45,8 @@ impl Model {
         } else if self.has_fresh_rows(&self.jobs[at]) {
             self.encounter("fresh batch stays though memory is short");
             self.jobs[at].buried_from = self.clock + retention;
+        } else if !self.is_short && self.stays_for_parent(at) {
+            self.jobs[at].buried_from = self.clock + retention + retention / 60;
         } else {
             self.encounter("job left early");
             self.lay_to_rest(at);

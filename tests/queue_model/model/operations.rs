@@ -21,6 +21,7 @@ impl Model {
             Action::RetryJobs(retry) => 1 + u64::from(retry.limit),
             Action::RetryJob(_)
             | Action::RetryFrom { .. }
+            | Action::RetryOnly { .. }
             | Action::RetryIgnoringDependencies(_) => 2,
             Action::ConfigureQueue(_) => 1 + self.limits.memory_max / 10,
             _ => 1,
@@ -39,6 +40,9 @@ impl Model {
             Action::RetryIgnoringDependencies(job) => self.retry_job(job, Dependencies::Ignore),
             Action::RetryFrom { job, from, dependencies } => {
                 self.retry_from(job, from.as_ref(), *dependencies)
+            }
+            Action::RetryOnly { job, names, dependencies } => {
+                self.retry_only(job, names, *dependencies)
             }
             Action::MoveBack { job, by } => self.move_back(job, by.as_ref()),
             Action::RetryJobs(retry) => self.retry_jobs(retry),

@@ -106,6 +106,7 @@ impl Model {
                 result: None,
                 error: None,
                 is_omitted: false,
+                is_text: false,
             };
             self.sets[set].rows.push(Row { child: Some(self.jobs[at].number), view });
             self.note_queue_of_child(at);

@@ -287,12 +287,12 @@ impl Model {
         }
     }
 
-    pub(super) fn retry_from(
+    /// Checks a retry that names steps. Returns the job, and whether it is a waiting dead letter that moves back.
+    pub(super) fn check_named_retry(
         &mut self,
         id: &JobId,
-        from: Option<&StepName>,
         dependencies: Dependencies,
-    ) -> Result<CommandReply, Rejection> {
+    ) -> Result<(usize, bool), Rejection> {
         let moves_back = self.follows_8(Rule::RetriesFromStepsMoveBack)
             && self.position_of(id).map(|at| &self.jobs[at]).is_some_and(|job| {
                 job.dead_letter_of().is_some()
@@ -303,10 +303,20 @@ impl Model {
         } else {
             self.check_retry(id, dependencies)?
         };
-        let job = &self.jobs[at];
-        if job.is_batch {
+        if self.jobs[at].is_batch {
             return self.refuse(at, SavedRefusal::IsBatch);
         }
+        Ok((at, moves_back))
+    }
+
+    pub(super) fn retry_from(
+        &mut self,
+        id: &JobId,
+        from: Option<&StepName>,
+        dependencies: Dependencies,
+    ) -> Result<CommandReply, Rejection> {
+        let (at, moves_back) = self.check_named_retry(id, dependencies)?;
+        let job = &self.jobs[at];
         let named = job.saved.iter().position(|item| item.name() == from);
         let kept = if from.is_some() {
             let may_be_unsaved = job.is_unsaved && self.follows_8(Rule::RetriesNameUnsavedSteps);

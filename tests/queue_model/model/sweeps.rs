@@ -72,7 +72,7 @@ impl Model {
                     row.child = None;
                 } else if sweep == Sweep::Evict && row.view.state == Some(JobState::Completed) {
                     (row.child, row.view.job, row.view.result) = (None, None, None);
-                    row.view.is_omitted = true;
+                    (row.view.is_omitted, row.view.is_text) = (true, false);
                     self.encounter("row evicted");
                 }
             }

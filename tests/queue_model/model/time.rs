@@ -157,7 +157,10 @@ impl Model {
             Due::LosesLease => self.lose(at, AttemptEnd::Expired),
             Due::Wakes if self.jobs[at].is_batch => self.abandon_batch(at),
             Due::Wakes if self.ends_as_superseded(at) => self.finish(at, JobState::Cancelled),
-            Due::Wakes => self.make_ready(at),
+            Due::Wakes => {
+                self.cancel_late_children(at);
+                self.make_ready(at);
+            }
         }
         true
     }
@@ -172,6 +175,7 @@ impl Model {
         } else if self.ends_as_superseded(at) {
             self.finish(at, JobState::Cancelled);
         } else {
+            self.cancel_late_children(at);
             self.make_ready(at);
         }
         true
@@ -290,6 +294,9 @@ impl Model {
             self.jobs[at].stays = true;
         } else if self.version >= 4 && !self.ignores(Rule::ResultsStay) && self.is_depended_on(at) {
             self.encounter("result kept for a job that depends on it");
+            self.jobs[at].buried_from = self.clock + self.limits.retention_ms;
+        } else if self.stays_for_parent(at) {
+            self.encounter("unsuccessful child stays");
             self.jobs[at].buried_from = self.clock + self.limits.retention_ms;
         } else {
             self.lay_to_rest(at);

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use queue::{
-    AttemptMark, CallEffect, CommandReply, JobState, LeaseRef, OutcomeKind, Rejection, Release,
-    Restart, SaveTarget, SavedRefusal, StepFailure, StepName, WallMs,
+    AttemptMark, CallEffect, CommandReply, JobId, JobState, LeaseRef, OutcomeKind, Rejection,
+    Release, Restart, SaveTarget, SavedRefusal, StepFailure, StepName, WallMs,
 };
 
 use super::{
@@ -197,6 +197,41 @@ impl Model {
             }
         }
         reply
+    }
+
+    /// Like a retry after an attempt that has listed exactly these names.
+    pub(super) fn retry_only(
+        &mut self,
+        id: &JobId,
+        names: &[StepName],
+        dependencies: queue::Dependencies,
+    ) -> Result<CommandReply, Rejection> {
+        let (at, moves_back) = self.check_named_retry(id, dependencies)?;
+        let job = &self.jobs[at];
+        if job.is_unsaved && job.phase != JobState::Completed {
+            return self.refuse(at, SavedRefusal::UnsavedOutcomes);
+        }
+        let is_step = |name: &StepName| job.errors().any(|it| it.failure.name == *name);
+        if let Some(name) = names.iter().find(|it| !is_step(it) && !self.has_failed_set(job, it)) {
+            let reason = format!(
+                "must name a failed step, or a call or gather with unsuccessful children, but {name} is neither; `queue get` lists them"
+            );
+            return Err(super::invalid(0, "only", &reason));
+        }
+        let what = if names.iter().all(is_step) { "retry of one step" } else { "retry of one set" };
+        let (last, lists_all) =
+            (job.last_token(), self.ignores(Rule::RetriesOfSomeKeepOtherErrors));
+        self.encounter(what);
+        for error in self.jobs[at].errors_mut() {
+            error.listed_by = last.filter(|_| lists_all || names.contains(&error.failure.name));
+        }
+        let sets = if self.ignores(Rule::RetriesOfSomeReopenSets) { &[] } else { names };
+        self.list_sets(at, last.unwrap(), sets);
+        if !moves_back {
+            return self.retry_job(id, dependencies);
+        }
+        self.move_back(id, None)?;
+        Ok(CommandReply::Retried { once: CallEffect::First, jobs: vec![id.clone()] })
     }
 
     /// Counts what a retry or a move to a dead-letter queue is about to do with the job's errors.

@@ -108,7 +108,13 @@ impl GatherArgs {
             }
             (WaitStatus::TimedOut, _) => {
                 job.end(&call, CallOutcome::Error(Exit::WAIT_TIMED_OUT.0))?;
-                let message = format!("the wait for the children of `{name}` has timed out");
+                let counts =
+                    job.saved(Some(name)).await?.waits.remove(name).and_then(|it| it.children);
+                let counts = counts.map(|it| format!(": {}", child_rows::in_a_line(&it)));
+                let message = format!(
+                    "the wait for the children of `{name}` has timed out{}",
+                    counts.unwrap_or_default()
+                );
                 return Err(Failure::new(Exit::WAIT_TIMED_OUT, "wait_timed_out", message));
             }
             (WaitStatus::Signalled, value) => serde_json::from_str(value.get()).map_err(|_| {
@@ -201,6 +207,12 @@ impl GatherArgs {
                     "`{name}` can't print its rows: {why}. If the script doesn't need them, pass --no-result"
                 )));
             }
+            if let Some(row) = rows.iter().find(|row| row.as_text) {
+                print_stderr(&format!(
+                    "warning: child {} of `{}` stored its result as text, because that wasn't JSON\n",
+                    row.index, self.name
+                ));
+            }
             first = first.or_else(|| {
                 let row = rows.iter().find(|row| row.state != ChildState::Completed)?;
                 let error =
@@ -224,7 +236,8 @@ impl GatherArgs {
     fn other_items(&self, job: &CurrentJob<'_>) -> Failure {
         let (id, name) = (&job.id, &self.name);
         Failure::usage(format!(
-            "the jobs of `{name}` differ from those of an earlier run; compute them in a step, and then run \
+            "the jobs of `{name}` differ from those of an earlier run. Restore the earlier script. Or, if all children may run \
+             again and nothing was refunded, compute them in a step, and then run \
              `queue retry {id} --from {name}`"
         ))
     }

@@ -14,7 +14,12 @@ pub(crate) fn error_of(job: &JobView) -> Option<String> {
         let reached = time_limit(last, job.conditions.run_max_ms)?;
         Some(format!("{reached} in attempt {}, the last one", last.attempt))
     });
-    let told = || job.error.as_ref().map(ToString::to_string);
+    // The rules can't change their own text.
+    let caveat = |error: &str| {
+        let is_advice = error.ends_with("retry it with --from STEP or --fresh");
+        if is_advice { ", unless it has made a refund or another compensation" } else { "" }
+    };
+    let told = || job.error.as_ref().map(|error| format!("{error}{}", caveat(error)));
     limit.or_else(told).or_else(|| lost(last?))
 }
 

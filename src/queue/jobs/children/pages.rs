@@ -103,8 +103,7 @@ impl State {
         let mut added = counts.added;
         for (number, child) in (first..).zip(children) {
             let (job, queue) = (JobNumber(number), child.queue);
-            let row =
-                ChildRow { id: child.id, job, queue, end: None, text: None, is_omitted: false };
+            let row = ChildRow { id: child.id, job, queue, end: None, text: None, flags: 0 };
             self.insert_row((id, added), row);
             added += 1;
         }

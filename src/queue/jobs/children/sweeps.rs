@@ -66,7 +66,7 @@ impl State {
     }
 
     /// Whether an unsuccessful child can be retried. The limits of its queue don't apply.
-    fn can_run_again(&self, child: JobNumber) -> bool {
+    pub(super) fn can_run_again(&self, child: JobNumber) -> bool {
         self.jobs.get(child).is_some_and(|job| {
             !job.has_unsaved_outcomes() && self.existing(&job.attributes.queue).is_ok()
         })

@@ -11,6 +11,10 @@ use crate::{
 
 /// The most failed steps, topics or signals that the reasons name.
 const NAMED_MAX: usize = 5;
+/// Follows the advice of a plain retry.
+const GOES_ON: &str = "and the job goes on even if its earlier steps were refunded elsewhere";
+/// Follows the advice of a command that makes the job forget an outcome.
+const CAVEAT: &str = "so don't use that after a refund or another compensation";
 
 /// The reason for a job that sleeps, or waits for a signal or for a message of these topics.
 pub(super) fn wait(
@@ -80,15 +84,20 @@ pub(crate) fn reasons(waits: &WaitExplanation, saved: &SavedView) -> Vec<Reason>
         let afresh = if saved.is_batch() {
             "add those to a new batch".to_owned()
         } else {
-            format!("{} starts new children", command("retry").option("--from", name))
+            let from = command("retry").option("--from", name);
+            format!(
+                "{from} starts all children anew, even completed ones, and repeats all later steps, {CAVEAT}"
+            )
         };
         let next = if saved.retries_children() {
             let retry = command("retry");
-            format!(
-                "{retry} runs them again, unless they were discarded or their retention has ended; then {afresh}"
-            )
+            let goes_on = if saved.is_batch() { String::new() } else { format!(", {GOES_ON}") };
+            format!("{retry} runs them again{goes_on}. If they were discarded or evicted, {afresh}")
         } else {
-            "The job has acted on that outcome, so a retry replays it".to_owned()
+            let only = command("retry").option("--only", name);
+            format!(
+                "The job has acted on that outcome, so a retry replays it; {only} runs them again, {CAVEAT}"
+            )
         };
         let text = format!(
             "{count} of its {} children at {name} didn't complete; list them with {}. {next}",
@@ -117,10 +126,13 @@ pub(crate) fn reasons(waits: &WaitExplanation, saved: &SavedView) -> Vec<Reason>
 
 fn failed_step(waits: &WaitExplanation, step: &StepErrorView<'_>) -> Reason {
     let (error, has_ended) = (step.error, waits.state.is_terminal());
-    let retry = RemedyCommand::on("retry", &waits.job);
+    let retry = || RemedyCommand::on("retry", &waits.job);
     let next = match step.retry_in_ms {
-        _ if has_ended && step.reruns => format!("{retry} runs it again"),
-        _ if has_ended => "a retry replays this error".to_owned(),
+        _ if has_ended && step.reruns => format!("{} runs it again, {GOES_ON}", retry()),
+        _ if has_ended => {
+            let only = retry().option("--only", &error.name);
+            format!("a retry replays this error; {only} runs the step again, {CAVEAT}")
+        }
         Some(0) => "its next attempt is due".to_owned(),
         Some(ms) => format!("its next attempt is in {}", for_people(ms)),
         None => "it isn't retried".to_owned(),
