@@ -79,6 +79,7 @@ type childRow struct {
 	Outcome[json.RawMessage]
 	WorkID  string `json:"work_id"`
 	Omitted bool
+	AsText  bool   `json:"as_text"`
 	Reason  string `json:"omitted_reason"`
 }
 
@@ -190,11 +191,16 @@ func (c *call) addChildren(specs []jobSpec, digest string, exists bool) error {
 // A restricted access token gets only the children in its queues.
 func (s *Children[R]) Outcomes() iter.Seq2[Outcome[R], error] {
 	return func(yield func(Outcome[R], error) bool) {
+		hasWarned := false
 		for row, err := range s.read("") {
 			outcome := Outcome[R]{Index: row.Index, ID: row.WorkID, State: row.State, Error: row.Error}
 			if err == nil && row.Omitted {
 				err = refusef("%w: child %d of %s: %s", ErrResultLost, row.Index, s.call.name, row.Reason)
 			} else if err == nil {
+				if row.AsText && !hasWarned {
+					hasWarned = true
+					s.call.logger().Warn("a child stored its result as text, because that wasn't JSON", "name", s.call.name, "index", row.Index)
+				}
 				if outcome.Result, err = decodeResult[R](row.WorkID, row.Result); err != nil {
 					err = Refuse(err) // It isn't a StepError, because the child has succeeded.
 				}
@@ -240,8 +246,8 @@ func (s *Children[R]) read(states string) iter.Seq2[childRow, error] {
 	return func(yield func(childRow, error) bool) {
 		c := s.call
 		if s.isMismatched {
-			yield(childRow{}, refusef("the jobs of %s differ from those of an earlier run. Compute them in a step, "+
-				"and then retry the job with --from %[1]s", c.name))
+			yield(childRow{}, refusef("the jobs of %s differ from those of an earlier run. Restore the earlier code. Or, if "+
+				"all children may run again and nothing was refunded, compute them in a step, and then retry the job with --from %[1]s", c.name))
 			return
 		}
 		query := url.Values{"name": {c.name}, "token": {fmt.Sprint(c.job.Token)}, "limit": {"1000"}}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"maps"
 	"math"
 	"slices"
 	"sync"
@@ -249,6 +250,9 @@ func (r *run) end(err error) error {
 		return err
 	}
 	r.await(nil, func() bool { return r.pending == 0 })
+	if r.holds(func() bool { return r.err == nil && (err == nil || r.restart != nil) }) {
+		r.warnOfUncalled()
+	}
 	_ = r.inTurn(func() error {
 		if r.holds(func() bool { return r.restart != nil }) {
 			return r.sendRestart()
@@ -266,6 +270,35 @@ func (r *run) end(err error) error {
 		return r.err
 	}
 	return err
+}
+
+// warnOfUncalled warns if the handler completes or restarts without having called all saved steps and children.
+func (r *run) warnOfUncalled() {
+	history, uncalled := r.history.Load(), map[[2]string]bool{}
+	if history == nil {
+		return
+	}
+	for _, name := range slices.Concat(slices.Collect(maps.Keys(history.Steps)), slices.Collect(maps.Keys(history.Errors))) {
+		uncalled[[2]string{"step", name}] = true
+	}
+	for name, wait := range history.Waits {
+		if wait.Children != nil {
+			uncalled[[2]string{"wait", name}] = true
+		}
+	}
+	r.update(func() {
+		for _, c := range r.calls {
+			delete(uncalled, [2]string{c.kind, c.name})
+		}
+	})
+	var names []string
+	for key := range uncalled {
+		names = append(names, key[1])
+	}
+	if slices.Sort(names); len(names) > 0 {
+		r.logger().Warn("the job ends without calling its saved steps: a deploy or a retry has changed its path, or it isn't deterministic",
+			"steps", names[:min(len(names), 10)])
+	}
 }
 
 // forgettable returns the failed steps and children that an operator's retry may run again, because the handler
@@ -287,6 +320,11 @@ func (r *run) forgettable(err error) (names []string) {
 	known, furthest := slices.Clone(history.Order), 0
 	for name := range history.Errors {
 		known = append(known, [2]string{"step", name})
+	}
+	for name, wait := range history.Waits {
+		if wait.Children != nil {
+			known = append(known, [2]string{"wait", name})
+		}
 	}
 	for _, key := range known {
 		if !slices.ContainsFunc(r.calls, func(c *call) bool { return c.kind == key[0] && c.name == key[1] }) {

@@ -53,6 +53,8 @@ type waitState struct {
 	Status string
 	Value  json.RawMessage
 	Read   bool
+	// Children is set if the wait is for child jobs.
+	Children *struct{ Total, Completed int }
 }
 
 // inTurn runs a section while no other request of the run is under way. An error ends the run.

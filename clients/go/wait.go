@@ -50,9 +50,9 @@ func ReceiveOrClose[T any](ctx context.Context, name string, timeout time.Durati
 }
 
 // A timeoutError is ErrWaitTimedOut with the name of its wait.
-type timeoutError struct{ name string }
+type timeoutError struct{ name, detail string }
 
-func (e *timeoutError) Error() string { return "the wait for " + e.name + " timed out" }
+func (e *timeoutError) Error() string { return "the wait for " + e.name + " timed out" + e.detail }
 func (e *timeoutError) Unwrap() error { return ErrWaitTimedOut }
 
 func waitFor[T any](ctx context.Context, name string, timeout time.Duration, body fields) (value T, err error) {
@@ -103,7 +103,11 @@ func (c *call) wait(deadline time.Time, body fields) (json.RawMessage, error) {
 		}
 	}
 	if state.Status == "timed_out" {
-		return nil, &timeoutError{c.name}
+		err := &timeoutError{name: c.name}
+		if set := state.Children; set != nil {
+			err.detail = fmt.Sprintf(": %d of %d children had completed", set.Completed, set.Total)
+		}
+		return nil, err
 	}
 	return state.Value, nil
 }

@@ -240,3 +240,21 @@ func TestWorkflowLeavesADrainedWorkerAtItsNextStep(t *testing.T) {
 	must(0, client.Do(ctx, http.MethodPost, "/workers/first/drain", map[string]any{}, nil))
 	equal(t, must(added.Result(ctx)), 1)
 }
+
+func TestSkippedSavedStepWarnsInTheJobsLog(t *testing.T) {
+	ctx, client := setUp(t)
+	var steps effects
+	task := work(t, client, quorate.WorkerConfig{Logs: true}, func(ctx context.Context, _ *quorate.Job[any]) (any, error) {
+		if steps.count("ship") == 0 {
+			_ = steps.step(ctx, "ship")
+		}
+		return nil, quorate.Sleep(ctx, "nap", 200*time.Millisecond)
+	})
+	added := must(task.Add(ctx, client, nil))
+	must(added.Result(ctx))
+	eventually(t, "the log has the warning", func() bool {
+		var logs any
+		must(0, client.Do(ctx, http.MethodGet, "/work/logs/"+added.ID, nil, &logs))
+		return strings.Contains(fmt.Sprint(logs), "steps=[ship]")
+	})
+}

@@ -207,9 +207,8 @@ def test_a_retry_reruns_only_the_unsuccessful_children(app, client, queue, echo,
         failed = pickle.loads(pickle.dumps(until(lambda: [it for it in errors if isinstance(it, ChildFailed)])[0]))
         assert error == str(failed) == f"2 of 4 children of all were unsuccessful: child {failed.outcome.id} failed: no 1"
         assert (failed.step, failed.outcome.index, client.get(added.id).children.failed) == ("all", 1, 2)
-        with pytest.raises(quorate.WrongState):
-            client.retry(failed.outcome.id)
         broken.clear()
+        client.retry(failed.outcome.id)
         client.retry(added.id)
         assert added.result(20) == [0, 1, 2, 3]
     children = client.list(queue=queue, tags={"quorate.parent": added.id})
@@ -230,7 +229,9 @@ def test_a_retry_keeps_a_failure_that_was_compensated(app, client, echo, broken,
 
     with running(app.worker()):
         error = error_of(added := parent.add())
-        assert f"`queue retry {added.id} --from ship`" in error
+        assert f"`queue retry {added.id} --only ship`" in error
+        with pytest.raises(quorate.WrongState):
+            client.retry(next(iter(client.list(tags={"quorate.parent": added.id}))).id)
         broken.clear()
         client.retry(added.id)
         assert (added.wait(20).error, refunds) == (error, [1])

@@ -282,9 +282,9 @@ def test_the_order_waits_for_its_approval(program, own_server, quorate_worker, c
     quorate_worker(orders.app.worker())
     job = orders.order.options(id="order-17").add("piano")
     until(lambda: orders.app.client.get(job.id).state == "scheduled")
-    why, signal = re.findall(r"^queue (\w+ order-17.*)$", (REPOSITORY / "docs/workflows.md").read_text(), re.MULTILINE)
+    why, send = re.findall(r"^queue (\w+ order-17.*)$", (REPOSITORY / "docs/workflows.md").read_text(), re.MULTILINE)
     assert "approval" in own_server.operate(*shlex.split(why))
-    own_server.operate(*shlex.split(signal))
+    own_server.operate(*shlex.split(send))
     assert job.result(20) == "approved by ann"
     assert capsys.readouterr().out == "reserving piano\nshipping one piano\n"
 
@@ -298,18 +298,28 @@ def test_the_saga_refunds_once(program, capsys):
     assert capsys.readouterr().out == "charging for harp\nrefunding: the carrier is down\n"
 
 
-def test_the_review_gets_its_message(program, own_server, command, capsys):
+def test_a_cancel_during_the_charge_is_refunded_and_a_late_one_is_rejected(
+    program, own_server, quorate_worker, monkeypatch, capsys
+):
     program("workflows.md")
-    import reviews
+    import saga
 
-    with reviews.app.inline():
-        assert reviews.review.add("essay").result() == "no decision"
-    assert capsys.readouterr().out == "please review essay\n" * 3
-    command("quorate", "worker", "reviews:app", "--processes", "1")
-    job = reviews.review.options(id="review-4").add("essay")
-    until(lambda: reviews.app.client.get(job.id).waiting_for, 60)
-    own_server.operate(*shlex.split(re.search(r"queue (send review-4.*)", (REPOSITORY / "docs/workflows.md").read_text())[1]))
-    assert job.result(20) == "approve"
+    def charge(item):
+        if item == "early":
+            own_server.operate("send", item, "cancel")
+        print("charged")
+
+    def ship(item):
+        with pytest.raises(quorate.WrongState):
+            saga.app.client.send(item, "cancel")
+        print("shipped")
+
+    monkeypatch.setattr(saga, "charge", charge)
+    monkeypatch.setattr(saga, "ship", ship)
+    quorate_worker(saga.app.worker())
+    for item in ("early", "late"):
+        saga.purchase.options(id=item).add(item).result(20)
+    assert capsys.readouterr().out == "charged\nrefunding: cancelled\ncharged\nshipped\n"
 
 
 def test_the_subscription_has_a_key_for_each_month(program, monkeypatch):

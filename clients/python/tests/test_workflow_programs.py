@@ -42,11 +42,13 @@ def test_a_refunded_order_never_ships():
     record("saga", "# charge is down\n# ship is down\n# refund is down")
     job = programs.saga.options(id="saga").add()
     for failed, repaired in (("charge", ["charge"]), ("refund", ["refund", "ship"]), ("ship", [])):
-        assert job.wait(TIMEOUT).error.startswith(f"step {failed} failed: ConnectionError: {failed} is down")
+        error = job.wait(TIMEOUT).error
+        assert error.startswith(f"step {failed} failed: ConnectionError: {failed} is down")
+        assert ("A retry replays" in error) == (failed == "ship")
         for service in repaired:
             record(job.id, f"# {service} is up")
         app.client.retry(job.id)
-    assert "`queue retry saga --from ship`" in job.wait(TIMEOUT).error
+    assert "`queue retry saga --only ship`" in job.wait(TIMEOUT).error
     assert effects(job) == ["charge", "invoice", "refund"]
 
 

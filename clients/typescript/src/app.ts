@@ -26,6 +26,7 @@ import { setSchedules, type TaskSchedule } from "./task-schedules.js";
 import type { Tracer } from "./tracer.js";
 import { problemOf } from "./validation.js";
 import { RUN_OPTIONS, Worker, type WorkerOptions } from "./worker.js";
+import { checkStrict } from "./workflow.js";
 
 /** The tag of a job whose input is `undefined`. Its payload is `null`, for which a parameter wouldn't take its default. */
 const NO_INPUT = "quorate.input";
@@ -39,11 +40,13 @@ export interface TaskOptions
   payload?: unknown;
   /** Whether the function is a workflow: its steps have their own retries, and every run replays their outcomes, errors too. */
   workflow?: boolean;
+  /** Whether a workflow's run stops instead of leaving the path of the job's saved steps, as after a deploy. */
+  strict?: boolean;
 }
 
 const SCHEDULE_OPTIONS = ["cron", "everyMs", "timeZone", "missed", "missedMax", "overlap", "payload"] as const;
 const TASK_OPTIONS: OptionTypes = {
-  ...Object.fromEntries([...Object.keys(JOB_FIELDS), ...SCHEDULE_OPTIONS].map((name) => [name, "any"])), workflow: "boolean",
+  ...Object.fromEntries([...Object.keys(JOB_FIELDS), ...SCHEDULE_OPTIONS].map((name) => [name, "any"])), workflow: "boolean", strict: "boolean",
 };
 const ADD_USAGE = "`task.add(input, options)`";
 const FOREIGN_TASK_METHODS = {
@@ -66,7 +69,7 @@ export interface Task<Input, Output> {
 }
 
 /** The options of a worker for all tasks. */
-export interface RunOptions extends Omit<WorkerOptions, "types" | "client" | "workflow"> {
+export interface RunOptions extends Omit<WorkerOptions, "types" | "client" | "workflow" | "strict"> {
   /** Only these, strictly in this order. Without it, the worker takes turns at the queues that tasks name. */
   queues?: string[];
 }
@@ -134,8 +137,9 @@ export class App {
     if (isGenerator(work)) throw new TypeError(`${type} is a generator (\`function*\`): use a regular or async function`);
     const { onWarning } = this.#settings;
     checkTaskOptions(type, options, onWarning);
-    const { cron, timeZone, everyMs, missed, missedMax, overlap, payload, workflow, ...common } = options;
-    const run: typeof work = workflow === true ? (input, job) => job.runWorkflow(() => work(input, job)) : work;
+    checkStrict(options);
+    const { cron, timeZone, everyMs, missed, missedMax, overlap, payload, workflow, strict, ...common } = options;
+    const run: typeof work = workflow === true ? (input, job) => job.runWorkflow(() => work(input, job), strict) : work;
     const isScheduled = cron !== undefined || everyMs !== undefined;
     if (isScheduled && work.length > 0 && payload === undefined) {
       throw new TypeError(`${type} has a schedule and takes an input; set the option payload`);

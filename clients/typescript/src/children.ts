@@ -26,6 +26,7 @@ export interface Row {
   error: string | null;
   omitted: boolean;
   omitted_reason?: string | undefined;
+  as_text?: boolean;
 }
 
 /** The value of a set's wait. It has the rows if they are small. */
@@ -34,19 +35,27 @@ export type SetValue = ChildCounts & { digest?: string | undefined; items?: Row[
 /** Calls `GET /work/children/ID` with this query. */
 export type ReadRows = (query: URLSearchParams) => Promise<Record<string, unknown>>;
 
+/** What a workflow adds to the reading of its set. */
+interface SetOfWorkflow {
+  value: SetValue;
+  /** If the outcomes belong to other items: ends the run, and returns the error to throw. */
+  mismatch: (() => Error) | undefined;
+  /** Called when a result is read that its child stored as text. */
+  onText: (index: number) => void;
+}
+
 /** Reads one child set. */
 export class ChildReader<Result = Json> implements Children<Result> {
   readonly #name: string;
   readonly #read: ReadRows;
   readonly #value: SetValue | undefined;
-  readonly #mismatch: Error | undefined;
+  readonly #workflow: SetOfWorkflow | undefined;
 
-  /** A workflow has the set's final `value`. `mismatch` is thrown in place of outcomes that belong to other items. */
-  constructor(name: string, read: ReadRows, value?: SetValue, mismatch?: Error) {
+  constructor(name: string, read: ReadRows, workflow?: SetOfWorkflow) {
     this.#name = name;
     this.#read = read;
-    this.#value = value;
-    this.#mismatch = mismatch;
+    this.#value = workflow?.value;
+    this.#workflow = workflow;
   }
 
   async counts(): Promise<ChildCounts> {
@@ -56,7 +65,7 @@ export class ChildReader<Result = Json> implements Children<Result> {
   }
 
   async *results(): AsyncGenerator<Result, void, undefined> {
-    const { total } = this.#mismatch ? await this.counts() : await this.check();
+    const { total } = this.#workflow?.mismatch ? await this.counts() : await this.check();
     let next = 0;
     for await (const outcome of this.outcomes()) {
       if (outcome.index !== next) break;
@@ -68,8 +77,8 @@ export class ChildReader<Result = Json> implements Children<Result> {
   }
 
   async *outcomes(state: ChildState | readonly ChildState[] = []): AsyncGenerator<ChildOutcome<Result>, void, undefined> {
-    if (this.#mismatch) throw this.#mismatch;
-    for await (const row of this.#rows([state].flat(), PAGE_MAX)) yield outcomeOf(row);
+    if (this.#workflow?.mismatch) throw this.#workflow.mismatch();
+    for await (const row of this.#rows([state].flat(), PAGE_MAX)) yield outcomeOf(row, this.#workflow?.onText);
   }
 
   /** Returns the counts, or throws `ChildFailed` if a child was unsuccessful. */
@@ -96,9 +105,17 @@ export class ChildReader<Result = Json> implements Children<Result> {
 }
 
 /** If the result wasn't kept whole, only reading it throws. */
-function outcomeOf<Result>(row: Row): ChildOutcome<Result> {
+function outcomeOf<Result>(row: Row, onText?: (index: number) => void): ChildOutcome<Result> {
   const { index, work_id: id, state, result, error, omitted } = row;
   const outcome = { index, id, state, error, omitted } as ChildOutcome<Result>;
+  if (onText && row.as_text === true && !omitted) {
+    const get = (): unknown => {
+      const text = intactResult({ id: id ?? "", result });
+      onText(index);
+      return text;
+    };
+    return Object.defineProperty(outcome, "result", { enumerable: true, get });
+  }
   try {
     if (omitted) throw new QuorateError(`the result of child ${index}${id === null ? "" : ` (job ${id})`} is omitted: ${row.omitted_reason ?? "it is too large"}`);
     return Object.assign(outcome, { result: intactResult({ id: id ?? "", result, raw: row as unknown as RawJob }) });

@@ -211,7 +211,7 @@ export class Claimed {
   }
 
   /** Runs the job's function as a workflow. For `Worker` and `App`. */
-  async runWorkflow<Result>(work: () => Result | Promise<Result>): Promise<Result> {
+  async runWorkflow<Result>(work: () => Result | Promise<Result>, isStrict = false): Promise<Result> {
     const host = this.#stepHost();
     const store = new StepStore(host, true);
     const history = await store.load().catch(async (error: unknown) => {
@@ -222,7 +222,7 @@ export class Claimed {
       throw error;
     });
     if (history.postponeMs !== undefined) await store.release(POSTPONED, now() + history.postponeMs, undefined, true);
-    this.#steps = this.#workflow = new Workflow(host, store, history, this.#client.replayCheckOf?.(this.id));
+    this.#steps = this.#workflow = new Workflow(host, store, history, isStrict, this.#client.replayCheckOf?.(this.id));
     return this.#workflow.run(work);
   }
 

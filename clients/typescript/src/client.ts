@@ -119,6 +119,8 @@ export interface RetryOptions {
   fresh?: boolean;
   /** Forgets this step, sleep or signal, and all that the job saved later. */
   from?: string;
+  /** Runs these failed steps or child sets again, and keeps all else. Like `fresh` and `from`, it is unsafe after a compensation. */
+  only?: string | readonly string[];
 }
 
 /** The queue. Calls that run at the same time share requests: one client serves a whole program. */
@@ -305,9 +307,9 @@ export class Client {
 
   /** Puts a job back that has ended. */
   async retry(id: string, given: RetryOptions = {}): Promise<void> {
-    checkOptions(given, { ignoreDependencies: "boolean", fresh: "boolean", from: "any" }, "retry", this.warn);
-    const { ignoreDependencies, fresh, from } = given;
-    const options = { ...(ignoreDependencies && { ignore_dependencies: true }), ...(fresh && { fresh }), from };
+    checkOptions(given, { ignoreDependencies: "boolean", fresh: "boolean", from: "any", only: "any" }, "retry", this.warn);
+    const { ignoreDependencies, fresh, from, only } = given;
+    const options = { ...(ignoreDependencies && { ignore_dependencies: true }), ...(fresh && { fresh }), from, only };
     await this.#call("POST", "/work/retry", { work_id: id, request_id: newId(), ...options });
   }
 

@@ -74,8 +74,9 @@ export function isFull(error: ApiError): boolean {
 
 /** A signal, a message or the end of child jobs didn't come in time. The timeout is saved, so later attempts get it too. */
 export class WaitTimedOut extends QuorateError {
-  constructor(readonly signal: string, kind = "signal") {
-    super(`timed out waiting for the ${kind} ${signal}`);
+  /** The `counts` of a `call` or `gather` aren't saved, so only the message has them. */
+  constructor(readonly signal: string, kind = "signal", counts?: ChildCounts) {
+    super(`timed out waiting for the ${kind} ${signal}${counts ? `: ${counts.completed} of ${counts.total} had completed` : ""}`);
   }
 }
 

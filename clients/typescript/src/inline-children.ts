@@ -3,6 +3,7 @@
 import type { Row, SetValue } from "./children.js";
 import { ApiError } from "./errors.js";
 import { hasEnded, type ChildState, type Json, type RawJob } from "./jobs.js";
+import { NOTE } from "./results.js";
 
 /** The fields of `POST /work/children`. */
 export interface Page {
@@ -47,6 +48,7 @@ export class InlineSet {
     const rows = this.jobs.map((job, index): Row => ({
       index, work_id: job.work_id, state: stateOf(job), result: (job["result"] ?? null) as Json,
       error: job.state === "failed" ? (job["error"] as string) : null, omitted: false,
+      as_text: typeof job["result"] === "string" && NOTE in Object(job["progress"]),
     }));
     return { counts: this.value, items: rows.filter(({ state }) => query.get("state")?.split(",").includes(state) ?? true), next: null };
   }

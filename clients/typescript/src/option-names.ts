@@ -70,7 +70,7 @@ const ADVICE: Record<string, string> = {
   "timeoutms": "to limit jobs, set `runMaxMs` on the task; to limit requests, pass it to `new App` or `new Client`",
   "concurrency drainms burst": "pass it to `app.run` or `new Worker`",
   "queue priority maxattempts retryforms backoff runmaxms": "pass it to `app.task` or `add`",
-  "cron everyms timezone workflow": "pass it to `app.task`",
+  "cron everyms timezone workflow strict": "pass it to `app.task`",
   "logs": "pass it to `new App`",
   "removeoncomplete removeonfail ignoreresult": "remove it: the servers archive finished jobs",
   "stalledinterval maxstalledcount ackslate": "remove it: the jobs of a dead worker are retried, up to their `maxAttempts`",

@@ -44,6 +44,9 @@ export class Replay {
   readonly calls: WorkflowCall[] = [];
   /** The calls whose outcomes aren't delivered. */
   readonly pending = new Set<WorkflowCall>();
+  /** The names of the saved steps and child sets that this run hasn't called, by `keyOf`, and the calls that a strict run must make. */
+  readonly unused: Map<string, string>;
+  readonly required: Map<string, string>;
   /** The positions of the saved outcomes, by `keyOf`. */
   readonly #positions: Map<string, number>;
   readonly #history: WorkflowHistory;
@@ -60,6 +63,14 @@ export class Replay {
   constructor(history: WorkflowHistory) {
     this.#history = history;
     this.#positions = new Map(history.order.map(([kind, name], position) => [keyOf({ kind, name }), position]));
+    // Servers of 0.6 don't send `children`.
+    const sets = [...history.waits].filter(([, { children, value }]) => ["added", "unfinished"].every((count) => count in Object(children ?? value)));
+    const steps = [...history.steps.keys(), ...history.errors.keys()].map((name) => ({ kind: "step", name }));
+    this.unused = new Map([...steps, ...sets.map(([name]) => ({ kind: "wait", name }))].map((call) => [keyOf(call), call.name]));
+    // Nor do they say which unread waits are only early signals.
+    const waits = [...history.waits].filter(([, { read }]) => read || history.optional).map(([name]) => name);
+    this.required = new Map([...this.unused, ...waits.map((name) => [keyOf({ kind: "wait", name }), name] as const)]);
+    for (const [kind, name] of history.optional ?? []) this.required.delete(keyOf({ kind, name }));
   }
 
   /** Records a call. Throws if it comes too late for its place in the order. */
@@ -71,6 +82,8 @@ export class Replay {
     }
     call.promise = new WatchedPromise((resolve, reject) => { Object.assign(call, { resolve, reject }); }, () => { onAwait(call); });
     this.calls.push(call);
+    this.unused.delete(keyOf(call));
+    this.required.delete(keyOf(call));
     this.pending.add(call);
     this.#yield();
     return call;
@@ -105,8 +118,8 @@ export class Replay {
     const last = this.calls.at(-1);
     const called = new Set(this.calls.map(keyOf));
     // An earlier run may have got further than this one, and handled the error.
-    const known = [...this.#history.order.map(([kind, name]) => ({ kind, name })), ...[...this.#history.errors.keys()].map((name) => ({ kind: "step", name }))];
-    const furthest = Math.max(-1, ...known.filter((call) => !called.has(keyOf(call))).map((call) => this.#positionOf(call)));
+    const missed = [...this.#positions.keys(), ...this.unused.keys()].filter((key) => !called.has(key));
+    const furthest = Math.max(-1, ...missed.map((key) => this.#positions.get(key) ?? Infinity));
     return this.calls
       .filter((call) => call.hasFailed && call.alarms === last?.alarms && this.#positionOf(call) >= furthest)
       // A step that other values have overtaken may have lost a race.

@@ -5,7 +5,7 @@ import type { Job, Json, State } from "./jobs.js";
 import { roundingOf } from "./rounded-integers.js";
 
 /** The field of a job's progress that says what happened to its result. */
-const NOTE = "quorate.result";
+export const NOTE = "quorate.result";
 /** How this client and the Python client end a result that was too large. */
 const CUT = /… \((cut: \d+ characters|the rest was too large for a result)\)$/;
 

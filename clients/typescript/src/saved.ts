@@ -1,5 +1,6 @@
 // What a job has saved: steps, waits and a checkpoint.
 
+import type { ChildCounts } from "./jobs.js";
 import type { Json } from "./json.js";
 
 /** A value as it comes back from JSON: a `Date` is its text, `undefined` is `null`, and methods are gone. */
@@ -26,6 +27,8 @@ export interface SavedWait {
   value: Json;
   /** Whether the job has got this result. */
   read: boolean;
+  /** For the wait of a `call` or `gather`: the counts of its children. */
+  children?: ChildCounts;
 }
 
 /** The values that a job has saved. A completed job has none. */
@@ -72,6 +75,8 @@ export interface WorkflowHistory extends Saved {
   errors: Map<string, StepError>;
   /** The values, final errors and read waits, oldest first. */
   order: [kind: string, name: string][];
+  /** The calls that a strict run need not make: waits for early signals, and what followed a failure that an operator has retried. */
+  optional: [kind: string, name: string][] | undefined;
   restarts: number;
   /** A step's default number of attempts. */
   stepAttempts: number;
@@ -115,9 +120,9 @@ export function savedOf({ steps, waits, checkpoint, number, read_only: readOnly 
 
 /** Reads that response with the fields for workflows. */
 export function historyOf(raw: Record<string, unknown>, readAt: number): WorkflowHistory {
-  const { errors = {}, order = [], restarts = 0, step_attempts: stepAttempts, postpone_ms: postponeMs } = raw;
+  const { errors = {}, order = [], optional, restarts = 0, step_attempts: stepAttempts, postpone_ms: postponeMs } = raw;
   const errorMap = new Map(Object.entries(errors as Record<string, StepError>));
-  return { ...savedOf(raw), errors: errorMap, order, restarts, stepAttempts, postponeMs: postponeMs ?? undefined, readAt } as WorkflowHistory;
+  return { ...savedOf(raw), errors: errorMap, order, optional, restarts, stepAttempts, postponeMs: postponeMs ?? undefined, readAt } as WorkflowHistory;
 }
 
 /** Reads the field `saved` of a job. */

@@ -66,7 +66,7 @@ export class Steps {
         return work();
       });
       const { json = "null", flaw } = resultOf(result, Infinity);
-      if (flaw !== undefined) this.#advise(`saves the step ${name} as a string, because its result${flaw}. With ${OPTION}, this is an error`);
+      if (flaw !== undefined) this.advise(`saves the step ${name} as a string, because its result${flaw}. With ${OPTION}, this is an error`);
       await scheduler.inTurn(() => this.store.save({ kind: "step", name, json }));
       this.#followsStep = true;
       return JSON.parse(json);
@@ -137,7 +137,7 @@ export class Steps {
       if (leftMs < LEASE_MIN) break;
       await scheduler.until(() => scheduler.isIdle, Math.min(deadline - now(), LEASE_MIN / 2));
     }
-    if (!scheduler.isIdle) this.#advise(`fails while a step still runs, which a retry repeats. With ${OPTION}, it waits for all steps`);
+    if (!scheduler.isIdle) this.advise(`fails while a step still runs, which a retry repeats. With ${OPTION}, it waits for all steps`);
   }
 
   protected yieldToFunction(): Promise<void> {
@@ -184,7 +184,7 @@ export class Steps {
     if (failed === undefined || failed === step || this.scheduler.hasEnded || this.#hasWarnedOfError) return;
     this.#hasWarnedOfError = true;
     const risk = "If the job resumes, that step runs again, and the job may take another branch";
-    this.#advise(`continues after the error of its step ${failed}. ${risk}. With ${OPTION}, errors are saved`);
+    this.advise(`continues after the error of its step ${failed}. ${risk}. With ${OPTION}, errors are saved`);
   }
 
   #warnOfLateStep(name: string): void {
@@ -192,7 +192,7 @@ export class Steps {
   }
 
   /** Warns in the worker's log and in the job's. */
-  #advise(rest: string): void {
+  protected advise(rest: string): void {
     this.host.warn(rest);
     this.host.log(`warning: the job ${rest}`);
   }

@@ -20,6 +20,7 @@ import { SharePauseTracker } from "./pauses.js";
 import { BUSY } from "./requeue.js";
 import { queueWarnings, startupLine } from "./startup.js";
 import { pause, Stopwatch } from "./stopwatch.js";
+import { checkStrict } from "./workflow.js";
 
 /** How long one claim waits for jobs, ms. */
 const CLAIM_WAIT = 20_000;
@@ -70,6 +71,8 @@ export interface WorkerOptions extends Pick<ClaimOptions, "types" | "leaseMs" | 
   killWhenBlocked?: boolean;
   /** Whether the function is a workflow: its steps have their own retries, and every run replays their outcomes, errors too. */
   workflow?: boolean;
+  /** Whether a workflow's run stops instead of leaving the path of the job's saved steps, as after a deploy. */
+  strict?: boolean;
   /** By default one of its own. */
   client?: Client;
   /** Receives warnings; by default the client's `onWarning`, or `console.warn`. */
@@ -91,7 +94,7 @@ export interface WorkerOptions extends Pick<ClaimOptions, "types" | "leaseMs" | 
 }
 
 /** The options that `App.run` shares with a plain worker. */
-export const RUN_OPTIONS: OptionTypes<Omit<WorkerOptions, "types" | "client" | "workflow">> = {
+export const RUN_OPTIONS: OptionTypes<Omit<WorkerOptions, "types" | "client" | "workflow" | "strict">> = {
   concurrency: "any", drainMs: "any", leaseMs: "any", capacity: "any", rank: "any", livenessFile: "any",
   burst: "boolean", dependencies: "boolean", killWhenBlocked: "boolean", handleSignals: "boolean",
   onStart: "function", onStop: "function", onInfo: "function", onWarning: "function", onError: "function",
@@ -143,7 +146,7 @@ export class Worker {
     queues: string | string[], work: (job: Claimed) => unknown, options: WorkerOptions = {}, tasks?: ReadonlyMap<string, { queue: string }>,
   ) {
     this.#warn = warnerOf(options.onWarning ?? options.client?.warn);
-    if (!tasks) checkOptions(options, { ...RUN_OPTIONS, types: "any", client: "any", workflow: "boolean" }, "new Worker", this.#warn);
+    if (!tasks) checkOptions(options, { ...RUN_OPTIONS, types: "any", client: "any", workflow: "boolean", strict: "boolean" }, "new Worker", this.#warn);
     if (typeof work !== "function") throw new TypeError("a worker needs a function: `new Worker(queue, async (job) => …, options)`");
     if (isGenerator(work)) throw new TypeError("the worker's function is a generator (`function*`): use a regular or async function");
     this.#queues = typeof queues === "string" ? [queues] : queues;
@@ -152,7 +155,8 @@ export class Worker {
     this.#drainMs = checkedNumber("drainMs", options.drainMs ?? Infinity);
     this.#tasks = tasks;
     this.client = options.client ?? new Client({ onWarning: this.#warn });
-    const run = options.workflow === true ? (job: Claimed): unknown => job.runWorkflow(() => work(job)) : work;
+    checkStrict(options);
+    const run = options.workflow === true ? (job: Claimed): unknown => job.runWorkflow(() => work(job), options.strict) : work;
     this.#work = options.dependencies === true && !tasks ? withOmittedResults(run, this.client) : run;
     // BullMQ's workers start by themselves.
     if (hasRun === undefined) platform.beforeExit(() => { if (!hasRun) this.#warn("a worker was created but never started; call `await worker.run()`"); });

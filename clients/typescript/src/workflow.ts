@@ -34,6 +34,9 @@ export class Workflow extends Steps {
   readonly history: WorkflowHistory;
   readonly #replay: Replay;
   readonly #check: ReplayCheck | undefined;
+  /** Whether the run must repeat all saved calls before it does anything new. */
+  readonly #isStrict: boolean;
+  readonly #warnings = new Set<string>();
   /** The steps that have made a job call. Their outcomes aren't saved. */
   readonly #misused = new Set<RunningStep>();
   /** Rejects the calls that were made after the end, such as beside a restart. */
@@ -44,10 +47,11 @@ export class Workflow extends Steps {
   /** The pause that a step's last attempt has asked for. */
   #pauseShareMs: number | undefined;
 
-  constructor(host: StepHost, store: StepStore, history: WorkflowHistory, check?: ReplayCheck) {
+  constructor(host: StepHost, store: StepStore, history: WorkflowHistory, isStrict: boolean, check?: ReplayCheck) {
     super(host, store);
     this.history = history;
     this.#replay = new Replay(history);
+    this.#isStrict = isStrict;
     this.#check = check;
   }
 
@@ -102,7 +106,7 @@ export class Workflow extends Steps {
       request.signal?.addEventListener("abort", cancel);
       if (request.signal?.aborted === true) cancel();
       else if (earlier?.read === true) onEnd(earlier);
-      else this.scheduler.wait(request, onEnd).catch(this.#abort);
+      else this.#onPath(request.name, () => this.scheduler.wait(request, onEnd)).catch(this.#abort);
       return call.promise;
     });
   }
@@ -120,12 +124,12 @@ export class Workflow extends Steps {
         this.#replay.settle(call, () => {
           this.scheduler.openWait = undefined;
           this.scheduler.notify();
-          if (value === undefined) throw new WaitTimedOut(name, "child jobs of");
+          if (value === undefined) throw new WaitTimedOut(name, "child jobs of", end.children);
           return this.#resultOfSet(request, value);
         });
       };
       if (earlier?.read === true) onEnd(earlier);
-      else this.#addChildren(request, earlier !== undefined).then(() => this.scheduler.wait(request.wait, onEnd)).catch(this.#abort);
+      else this.#onPath(name, () => this.#addChildren(request, earlier !== undefined)).then(() => this.scheduler.wait(request.wait, onEnd)).catch(this.#abort);
       return call.promise;
     });
   }
@@ -183,8 +187,8 @@ export class Workflow extends Steps {
     const raised = stepFailuresIn(failure.thrown, true).map(({ step }) => step);
     const forget = this.#replay.forgettable(raised);
     // The error may belong to another job, such as a batch.
-    const kept = raised.find((name) => !forget.includes(name) && this.#replay.calls.some((call) => call.name === name));
-    const advice = kept === undefined ? "" : `\nA retry replays this error; \`queue retry ${quoted(this.host.id)} --from ${quoted(kept)}\` runs that step and all later ones again, so don't use it after a refund or another compensation.`;
+    const step = raised.find((name) => this.#replay.calls.some((call) => call.name === name));
+    const advice = step === undefined || forget.includes(step) ? "" : `\nA retry replays this error; \`queue retry ${quoted(this.host.id)} --only ${quoted(step)}\` runs that step again, so don't use it after a refund or another compensation.`;
     return { ...failure, error: failure.error + advice, pauseShareMs: failure.pauseShareMs ?? this.#pauseShareMs, forget };
   }
 
@@ -250,6 +254,32 @@ export class Workflow extends Steps {
     await this.scheduler.inTurn(() => Promise.resolve());
     const forgotten = checksAwaits && this.#replay.calls.find(({ isAwaited }) => !isAwaited);
     if (forgotten) this.#abort(new Refuse(`the job ran past its ${keyOf(forgotten)}: \`await\` it`));
+    if (!checksAwaits || this.scheduler.mistake || !this.host.isHeld() || this.#replay.unused.size === 0) return;
+    const [divergence, names] = [this.#divergence("end"), [...this.#replay.unused.values()].slice(0, 10).join(", ")];
+    if (divergence) this.#abort(divergence);
+    else this.#warnOnce("unused", `ends without calling its saved steps ${names}: a deploy or a retry has changed its path, or it isn't deterministic`);
+  }
+
+  /** The error of a strict run that has left the job's path. The job's retries apply, so a rollback heals it. */
+  #divergence(doing: string): Error | undefined {
+    const [missed] = this.#replay.required.values();
+    if (!this.#isStrict || missed === undefined) return undefined;
+    return new Error(`the strict job can't ${doing}, because an earlier run called ${missed} and this one hasn't. Restore the code that called it before any retry, and keep decisions in steps`);
+  }
+
+  /** Starts a call without a saved outcome, unless a strict run has reacted to all outcomes and left the job's path. */
+  async #onPath<Result>(name: string, start: () => Promise<Result>): Promise<Result> {
+    if (this.#isStrict && this.#replay.required.size > 0) {
+      await this.#replay.caughtUp();
+      const divergence = this.#divergence(`start ${name}`);
+      if (divergence) throw divergence;
+    }
+    return start();
+  }
+
+  #warnOnce(kind: string, rest: string): void {
+    if (!this.#warnings.has(kind)) this.advise(rest);
+    this.#warnings.add(kind);
   }
 
   async #restart(json: string): Promise<never> {
@@ -277,14 +307,23 @@ export class Workflow extends Steps {
     };
     const digest = await this.#replay.during(items.digest());
     const differs = value.total !== items.total || (digest !== undefined && digest !== (value.digest ?? digest));
-    const children = new ChildReader(name, read, value, differs ? this.#otherItems(name) : undefined);
+    if (differs && this.#isStrict) throw this.#abort(this.#otherItems(name));
+    if (differs) this.#warnOnce("items", `has other jobs in ${name} than in an earlier run, and only the earlier ones have run`);
+    const onText = (index: number): void => {
+      const text = `child ${index} of ${name} stored its result as text, because that wasn't JSON`;
+      if (this.#isStrict) throw this.#abort(new Refuse(text));
+      this.#warnOnce("text", `reads a changed result: ${text}`);
+    };
+    const children = new ChildReader(name, read, { value, onText, mismatch: differs ? () => this.#abort(this.#otherItems(name)) : undefined });
     if (allowFailures !== true) await children.check();
     return isCall ? (await children.results().next()).value : children;
   }
 
-  #otherItems(name: string): Refuse {
-    const remedy = `Compute them in a step, and then run \`queue retry ${quoted(this.host.id)} --from ${quoted(name)}\``;
-    return new Refuse(`the jobs of ${name} differ from those of an earlier run, so their outcomes would be mismatched. ${remedy}`);
+  #otherItems(name: string): Error {
+    const remedy = "Restore the earlier code. Or, if all children may run again and nothing was refunded, compute them in a step, " +
+      `and then run \`queue retry ${quoted(this.host.id)} --from ${quoted(name)}\``;
+    // A strict job keeps its retries, so that a rollback heals it.
+    return new (this.#isStrict ? Error : Refuse)(`the jobs of ${name} differ from those of an earlier run, so their outcomes would be mismatched. ${remedy}`);
   }
 
   /** Tries a step until it has an outcome. Never rejects. */
@@ -295,13 +334,16 @@ export class Workflow extends Steps {
       error: earlier, at: history.readAt + (earlier.retry_in_ms ?? 0), reason: stepFailureText(name, earlier), isSaved: true,
     };
     try {
+      // Before the backoff, whose end would make the step's error final.
+      if (this.#isStrict) await this.#onPath(name, () => Promise.resolve());
       do {
         if (failed && failed.error.attempt < maxAttempts) await this.#backOff(step, failed);
         await this.#replay.caughtUp();
         const isDropped = (): boolean => failed !== undefined && (scheduler.hasEnded || failed.error.attempt >= maxAttempts);
         if (!isDropped()) await scheduler.admit(step, history.readOnly);
         if (failed && isDropped()) {
-          await this.#saveFinalError(call, failed.error);
+          // A strict job that stops keeps its steps' retries for the rollback.
+          if (!(this.#isStrict && scheduler.mistake)) await this.#saveFinalError(call, failed.error);
           return;
         }
         let value: unknown;
@@ -375,6 +417,11 @@ export class Workflow extends Steps {
     call.hasFailed = true;
     this.#replay.settle(call, () => { throw new StepFailed(call.name, type, message); });
   }
+}
+
+/** Throws if a function is strict, but not a workflow. */
+export function checkStrict({ workflow, strict }: { workflow?: boolean; strict?: boolean }): void {
+  if (strict === true && workflow !== true) throw new TypeError("`strict: true` requires `workflow: true`");
 }
 
 /** A word for a shell. */

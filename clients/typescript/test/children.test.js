@@ -191,7 +191,7 @@ describe("on a server", { concurrency: 4 }, () => {
         });
         return all(done.results());
       });
-      const failure = new RegExp(`ChildFailed: 1 of 3 children of parts were unsuccessful: child \\w+ failed: down${isHandled ? "\n.*--from parts" : "$"}`);
+      const failure = new RegExp(`ChildFailed: 1 of 3 children of parts were unsuccessful: child \\w+ failed: down${isHandled ? "\n.*--only parts" : "$"}`);
       await assert.rejects(parent.result(SOON), failure);
       assert.equal((await parent.wait()).children.failed, 1);
       await server.queue("retry", parent.id);

@@ -402,13 +402,19 @@ test("a call isn't repeated in a shortage, and no step runs on an older cluster"
   assert.deepEqual([await new Claimed(own, { work_id: "new", token: 2 }).step("a", () => 5), saves], [5, 1]);
 });
 
-test("the README's order runs inline, with and without its signal", async () => {
+test("the README's order runs inline, with and without its message", async () => {
   const [, program] = /```js\n(const order =[^]*?)```/.exec(readFileSync(new URL("../README.md", import.meta.url), "utf8"));
   const app = new App();
   const order = new Function("app", `${program}; return order;`)(app);
   const place = async () => (await order.add({ shop: "acme", items: [1] })).result();
-  assert.equal(await app.inline(place, { signals: { approval: { by: "ann" } } }), "ann ordered for 10 at acme");
+  assert.equal(await app.inline(place, { messages: [["approve", "ann"]] }), "ann ordered for 10 at acme");
   await assert.rejects(app.inline(place), WaitTimedOut);
+});
+
+test("inline supplies a signal by its name", async () => {
+  const app = new App();
+  const ask = app.task("ask", (_, job) => job.waitFor("approval"), { workflow: true });
+  assert.equal(await app.inline(async () => (await ask.add()).result(), { signals: { approval: "ann" } }), "ann");
 });
 
 test("inline keeps values between attempts, and has the server's limits", async () => {

@@ -47,7 +47,7 @@ test("a refunded order never ships, even after an operator's retries", async (co
     if (name === "refund") broken.clear();
     await client.retry("saga");
   }
-  await assert.rejects(result(), /step ship failed.*\n.*queue retry saga --from ship/);
+  await assert.rejects(result(), /step ship failed.*\n.*queue retry saga --only ship/);
   await stop();
   assert.deepEqual([done, await failedSteps("saga"), errors.length], [["charge", "invoice", "refund"], { ship: false }, 3]);
 });

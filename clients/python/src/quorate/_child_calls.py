@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+import shlex
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import nullcontext
+from copy import copy
 from functools import partial
 from math import inf
 from typing import Any
@@ -12,7 +14,8 @@ from urllib.parse import quote
 from ._child_items import ChildItems
 from ._child_outcomes import AsyncChildren
 from ._clock import monotonic
-from ._replay import Call
+from ._replay import Call, has_ended
+from ._values import ValueCodec
 from ._workflow import Workflow
 from .errors import IdConflict, Refuse, WaitTimedOut
 
@@ -22,30 +25,41 @@ async def gather(
 ) -> AsyncChildren[Any]:
     """Return a set's children once all of them have ended."""
     mismatch = (
-        f"the items of {name!r} differ from those of an earlier run, so the results can't be matched with them: compute the "
-        f"items in a step, and run `queue retry {workflow._job.id} --from {name}`"
+        f"the items of {name!r} differ from those of an earlier run, so the results can't be matched with them. Restore the "
+        "earlier code. Or, if all children may run again and nothing was refunded, compute the "
+        f"items in a step, and run `{shlex.join(['queue', 'retry', workflow._job.id, '--from', name])}`"
     )
+    # A strict job keeps its retries, so that a rollback heals it.
+    stop = RuntimeError if workflow.is_strict else Refuse
 
     async def produce(call: Call) -> None:
         send = partial(_send_page, workflow, name, items)
         try:
-            is_added = _has_ended(call.value) or await workflow.scheduler.add_children(call, items.total, send)
+            is_added = has_ended(call.value) or await workflow.scheduler.add_children(call, items.total, send)
         except IdConflict:
-            raise Refuse(mismatch) from None
+            raise stop(mismatch) from None
         if is_added:
             await workflow.scheduler.wait(inf if timeout_ms is None else monotonic() + timeout_ms / 1000, {}, call)
 
     wait = await workflow.outcome("wait", name, produce, is_set=True)
     if (over := wait.value)["status"] == "timed_out":
-        error = WaitTimedOut(f"timed out waiting for the children of {name!r}, which are cancelled")
+        # The counts aren't saved, so they are only for people.
+        done = ": {completed} of {total} had completed".format_map(over["children"]) if "children" in over else ""
+        error = WaitTimedOut(f"timed out waiting for the children of {name!r}, which are cancelled{done}")
         error._set = name
         raise error
-    if not _has_ended(over):
+    if not has_ended(over):
         wait.is_set = False
-        raise Refuse(f"{name!r} was a signal in an earlier run: give the call or gather another name")
+        workflow._abort(stop(f"{name!r} was a signal in an earlier run: give the call or gather another name"))
     children: AsyncChildren[Any] = AsyncChildren(name, _reader(workflow, name), items.codecs, over["value"])
     if (over["value"]["total"], over["value"].get("digest")) != (items.total, items.digest):
-        children._mismatch = mismatch
+        if workflow.is_strict:
+            workflow._abort(stop(mismatch))
+        workflow._warn(
+            "items", f"the items of {name!r} differ from those of an earlier run, and only the earlier ones have run"
+        )
+        children._mismatch = lambda: workflow._abort(stop(mismatch))
+    children._guard = partial(_ResultGuard, workflow, name)
     if not allow_failures:
         await children._raise_if_unsuccessful(await children.counts())
     return children
@@ -56,9 +70,29 @@ async def call(workflow: Workflow, name: str, item: ChildItems) -> Any:
     return await anext((await gather(workflow, name, item)).results())
 
 
-def _has_ended(saved: dict[str, Any] | None) -> bool:
-    """Return whether a wait has a set's final counts, as it does when the children have woken the job."""
-    return saved is not None and isinstance(saved["value"], dict) and saved["value"].keys() >= {"added", "unfinished"}
+class _ResultGuard:
+    """Loads a child's result. An error isn't saved, so the function must not catch it."""
+
+    def __init__(self, workflow: Workflow, name: str, row: Mapping[str, Any], codec: ValueCodec | None) -> None:
+        self.workflow, self.name, self.row, self.codec = workflow, name, row, codec
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Let a copy of an outcome have only the codec, because a run can't be copied."""
+        return copy, (self.codec,)
+
+    def load(self, value: Any) -> Any:
+        """Return the result as the type that the child's task declares."""
+        child = f"child {self.row['index']} of {self.name!r}"
+        try:
+            result = value if self.codec is None else self.codec.load(value)
+        except (TypeError, ValueError) as error:
+            self.workflow._abort(TypeError(f"the result of {child} doesn't match its task's return annotation: {error}"))
+        if self.row.get("as_text"):
+            text = f"{child} stored its result as text, because that wasn't JSON: return JSON, or annotate the task's result"
+            if self.workflow.is_strict:
+                self.workflow._abort(Refuse(text))
+            self.workflow._warn("text", text)
+        return result
 
 
 async def _send_page(workflow: Workflow, name: str, items: ChildItems, offset: int, is_empty: bool) -> int | None:
@@ -73,6 +107,9 @@ def _reader(workflow: Workflow, name: str) -> Callable[[str], Awaitable[dict[str
     async def read(query: str) -> dict[str, Any]:
         sequencer = workflow.scheduler.sequencer
         with nullcontext() if sequencer is None else sequencer.paused():
-            return await workflow.calls.read(f"&name={quote(name, safe='')}&{query}", "children")
+            try:
+                return await workflow.calls.read(f"&name={quote(name, safe='')}&{query}", "children")
+            except Exception as error:
+                workflow._abort(error)
 
     return read

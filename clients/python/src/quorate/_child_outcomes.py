@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, Generic, TypeVar, get_args
+from typing import Any, Generic, NoReturn, TypeVar, get_args
 
 from ._io import run
 from ._results import is_cut
 from ._values import ValueCodec
-from .children import ChildState, Counts, Outcome
-from .errors import ChildFailed, Refuse
+from .children import ChildState, Counts, Outcome, _Loader
+from .errors import ChildFailed
 
 R = TypeVar("R")
 T = TypeVar("T")
@@ -23,8 +23,10 @@ _PAGE_MAX = 1000
 class AsyncChildren(Generic[R]):
     """The children of one `gather`, for asyncio."""
 
-    #: Why the outcomes don't belong to the caller's items, if they don't.
-    _mismatch: str | None = None
+    #: In a workflow: ends the run, if the outcomes don't belong to the caller's items.
+    _mismatch: Callable[[], NoReturn] | None = None
+    #: In a workflow: wraps the codec of a row.
+    _guard: Callable[[Mapping[str, Any], ValueCodec | None], _Loader] | None = None
 
     def __init__(
         self,
@@ -46,7 +48,7 @@ class AsyncChildren(Generic[R]):
         if not set(states) <= set(get_args(ChildState)):
             raise ValueError(f"state must be one of {', '.join(get_args(ChildState))}, got {state!r}")
         if self._mismatch:
-            raise Refuse(self._mismatch)
+            self._mismatch()
         async for row in self._rows(states):
             yield self._outcome(row)
 
@@ -89,7 +91,8 @@ class AsyncChildren(Generic[R]):
         elif is_cut(result):
             reason = f"the result of child {index} exceeded 256 KiB, so its worker truncated it"
         codec = self._codecs[index] if row["state"] == "completed" and index < len(self._codecs) else None
-        return Outcome(index, row.get("work_id"), row["state"], row.get("error"), reason, result, codec)
+        loader = self._guard(row, codec) if self._guard and (codec or row.get("as_text")) else codec
+        return Outcome(index, row.get("work_id"), row["state"], row.get("error"), reason, result, loader)
 
 
 class Children(Generic[R]):

@@ -444,9 +444,9 @@ class AsyncClaimed:
         """How often this workflow has restarted. An idempotency key must include it."""
         return 0 if self._workflow is None else self._workflow.restarts
 
-    def _begin_workflow(self) -> Workflow:
+    def _begin_workflow(self, *, is_strict: bool) -> Workflow:
         """Apply the rules of workflows to this attempt."""
-        self._steps = self._workflow = Workflow(self)
+        self._steps = self._workflow = Workflow(self, is_strict=is_strict)
         # Only a plain function notices a call without `await`. The method stays `async` for programs that inspect or mock it.
         vars(self)["step"] = self.options().step
         return self._workflow

@@ -61,6 +61,13 @@ class History:
         #: The positions of the saved outcomes that this run hasn't asked for yet.
         self._uncalled = {(kind, name): position for position, (kind, name) in enumerate(saved["order"])}
         self._length = len(self._uncalled)
+        sets = (("wait", name) for name, it in saved["waits"].items() if "children" in it or has_ended(it))
+        #: The saved steps and sets that the run hasn't called. A strict run must also call the waits.
+        self.unused = dict.fromkeys([*(("step", it) for it in (*saved["steps"], *saved["errors"])), *sets])
+        optional = {(kind, name) for kind, name in saved.get("optional", ())}
+        # Servers of 0.6 don't say which unread waits are only early signals.
+        waits = [("wait", name) for name, it in saved["waits"].items() if it["read"] or "optional" in saved]
+        self.required = {it: None for it in (*self.unused, *waits) if it not in optional}
         self.calls: list[Call] = []
         #: The numbers of the last delivered outcome and of the last error or wait among them: now, and at the latest call.
         self._seen = self._turn = self._seen_at_call = self._turn_at_call = 0
@@ -70,6 +77,8 @@ class History:
         self.calls.append(call := Call(kind, name, self._seen))
         self._seen_at_call, self._turn_at_call = self._seen, self._turn
         call.position = self._uncalled.pop((kind, name), None)
+        self.unused.pop((kind, name), None)
+        self.required.pop((kind, name), None)
         if kind == "wait":
             call.value = self._saved["waits"].get(name)
         else:
@@ -90,9 +99,8 @@ class History:
         """Return the failed steps and sets that `queue retry` may repeat. The errors of `raised` ended the function."""
         # An earlier run got further than this one, perhaps because of an error.
         unreached = max(self._uncalled.values(), default=-1)
-        retrying = {name for name, error in self._saved["errors"].items() if not error["final"]}
-        if retrying.difference(it.name for it in self.calls if it.kind == "step"):
-            unreached = len(self._saved["order"]) - 1  # Such a step has no position yet.
+        if self.unused.keys() - self._uncalled.keys():
+            unreached = len(self._saved["order"]) - 1  # A retrying step or an unread set has no position yet.
         failed = [it for it in self.calls if it.has_failed and it.position is not None and it.position > unreached]
         # A step that values have overtaken may have lost a race.
         return [
@@ -100,13 +108,18 @@ class History:
         ]
 
 
+def has_ended(wait: dict[str, Any] | None) -> bool:
+    """Return whether a wait has a set's final counts, as it does when the children have woken the job."""
+    return wait is not None and isinstance(wait["value"], dict) and wait["value"].keys() >= {"added", "unfinished"}
+
+
 def failed_steps(error: BaseException | None) -> Iterator[str]:
-    """Name the steps and sets whose error is an exception, a member of its group, or its cause."""
+    """Name the steps and sets whose error is an exception, a member of its group, or its cause. The outermost comes first."""
     left, visited = [error], set()
     while left:
         if (it := left.pop()) is not None and id(it) not in visited:
             visited.add(id(it))
-            left += [it.__cause__ or it.__context__, *(it.exceptions if isinstance(it, BaseExceptionGroup) else ())]
+            left += [it.__cause__ or it.__context__, *(it.exceptions[::-1] if isinstance(it, BaseExceptionGroup) else ())]
             if isinstance(it, StepFailed):
                 yield it.step
             elif isinstance(it, WaitTimedOut) and it._set:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import json
+import shlex
 import threading
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress
@@ -33,6 +34,8 @@ from .jobs import as_pause, milliseconds
 _UPGRADE_DELAY = 30
 #: The longest backoff after an error that the cluster had no space for, s.
 _LOCAL_BACKOFF_MAX = 60
+#: How long a strict run waits for the first call of another thread before it stops, s.
+_THREAD_TIMEOUT = 0.2
 
 
 class Workflow(Steps):
@@ -44,8 +47,10 @@ class Workflow(Steps):
     scheduler: Scheduler
     _saves_class = WorkflowSaves
 
-    def __init__(self, job: HeldJob) -> None:
+    def __init__(self, job: HeldJob, *, is_strict: bool = False) -> None:
         super().__init__(job)
+        #: Whether the run must repeat all saved calls before it does anything new.
+        self.is_strict = is_strict
         self._saved: dict[str, Any] = {}
         self._awaits = AwaitGuard()
         #: An error that the function must not catch, and what the function has raised.
@@ -137,12 +142,25 @@ class Workflow(Steps):
         self._is_closed = True
         await self.calls.until(lambda: not self.scheduler.open)
         if not is_failure:
-            self._fatal = self._fatal or self._awaits.error(is_ending=True)
+            self._fatal = self._fatal or self._awaits.error(is_ending=True) or self._divergence("end")
+            if self.history.unused and not self._fatal:
+                names = ", ".join(name for _, name in list(self.history.unused)[:10])
+                why = "a deploy or a retry has changed its path, or it isn't deterministic"
+                self._warn("unused", f"the job ends without calling its saved steps {names}: {why}")
         if is_failure or self._fatal:
             async with self.saves.lock:
                 await self.saves.flush(at_once=True)
         if self._fatal is not None:
             raise self._fatal from self._fatal.__cause__
+
+    def _divergence(self, doing: str) -> RuntimeError | None:
+        """Return the error of a strict run that has left the job's path. The job's retries apply, so a rollback heals it."""
+        with self._lock:
+            missed = next(iter(self.history.required), None) if self.is_strict else None
+        return missed and RuntimeError(
+            f"the strict job can't {doing}, because an earlier run called {missed[1]!r} and this one hasn't. "
+            "Restore the code that called it before any retry, and keep decisions in steps"
+        )
 
     async def before_failure(self, limit_at: float = inf) -> None:
         """Do nothing, because the function's end waits for the steps."""
@@ -152,9 +170,12 @@ class Workflow(Steps):
         if not self._saved or self._saved.get("read_only"):
             return body
         forget = self.history.forgettable(raised := list(failed_steps(self._raised)))
-        if pinned := next((it.name for it in self.history.calls if it.name in raised and it.name not in forget), None):
+        # The error may belong to another job, such as a batch.
+        name = next((name for name in raised if any(it.name == name for it in self.history.calls)), None)
+        if name is not None and name not in forget:
+            command = shlex.join(["queue", "retry", self._job.id, "--only", name])
             body["error"] += (
-                f"\nA retry replays this error; `queue retry {self._job.id} --from {pinned}` runs that step and all later ones "
+                f"\nA retry replays this error; `{command}` runs that step "
                 "again, so don't use it after a refund or another compensation."
             )
         return self.scheduler.share_pause | body | {"forget": forget}
@@ -225,6 +246,8 @@ class Workflow(Steps):
 
     async def _produce(self, call: Call, produce: Callable[[Call], Awaitable[None]]) -> None:
         try:
+            if self.is_strict and self.history.required:
+                await self._stop_unless_threaded(call)
             await produce(call)
         except BaseException as error:
             if _is_interruption(error):
@@ -232,6 +255,13 @@ class Workflow(Steps):
             self._abort(error)
         finally:
             self.scheduler.open.pop(call, None)
+
+    async def _stop_unless_threaded(self, call: Call) -> None:
+        """Keep a strict run from starting a new call. Threads have no order, so only their end is checked."""
+        if self.scheduler.sequencer is None:
+            await self.calls.until(lambda: len(self.scheduler.threads) > 1, monotonic() + _THREAD_TIMEOUT)
+        if len(self.scheduler.threads) == 1 and (error := self._divergence(f"start {call.name!r}")):
+            raise error
 
     async def _produce_in_task(self, call: Call, produce: Callable[[Call], Awaitable[None]], sequencer: Sequencer) -> None:
         with suppress(Suspended):
@@ -364,6 +394,12 @@ class Workflow(Steps):
                 await self._job._pause(SHORTAGE_DELAY)
         except (Exception, Suspended) as error:
             self._abort(error)
+
+
+def check_strict(*, workflow: object, strict: object) -> None:
+    """Raise `TypeError` if a function is strict, but not a workflow."""
+    if strict and not workflow:
+        raise TypeError("`strict=True` requires `workflow=True`")
 
 
 def _is_interruption(error: BaseException | None) -> bool:

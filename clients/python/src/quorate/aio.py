@@ -343,12 +343,22 @@ class AsyncClient:
         """End a job that has not ended. Its worker is notified."""
         await self._request("POST", "/work/cancel", {"work_id": id})
 
-    async def retry(self, id: str, *, ignore_dependencies: bool = False, fresh: bool = False, from_: str | None = None) -> None:
+    async def retry(
+        self,
+        id: str,
+        *,
+        ignore_dependencies: bool = False,
+        fresh: bool = False,
+        from_: str | None = None,
+        only: str | Sequence[str] | None = None,
+    ) -> None:
         """Put a job back that has ended. With `ignore_dependencies`, it runs even if its dependencies didn't complete.
 
         It resumes from what it has saved. `fresh` forgets all of that; `from_` forgets this name and everything saved later.
+        `only` runs these failed steps or child sets again, and keeps all else. Use none of them after a compensation.
         """
-        given = {"ignore_dependencies": ignore_dependencies, "fresh": fresh, "from": from_}
+        names = only if isinstance(only, str | None) else list(only)
+        given = {"ignore_dependencies": ignore_dependencies, "fresh": fresh, "from": from_, "only": names}
         more = {name: it for name, it in given.items() if it not in (None, False)}
         await self._request("POST", "/work/retry", {"work_id": id, "request_id": new_id(), **more})
 

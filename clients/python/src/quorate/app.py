@@ -41,6 +41,7 @@ from ._task_schedules import is_scheduled, setting_schedules
 from ._tracing import Tracer, with_trace_tags
 from ._validation import problem_of
 from ._values import ValueCodec
+from ._workflow import check_strict
 from .aio import AsyncClient
 from .children import Counts, JobDescription
 from .client import Added, Claimed, Client
@@ -60,7 +61,7 @@ F = TypeVar("F", bound=Callable[[Job, BaseException], object])
 _UNKNOWN_DELAY_MAX, _UNKNOWN_TYPES_MAX = 60, 1000
 #: How long an `async` failure hook is awaited, and after how long an event loop counts as blocked, s.
 _FAILURE_HOOK_TIMEOUT, _BLOCKED_AFTER = 60, 0.5
-_TASK_OPTIONS = (*ScheduleOptions.__annotations__, "workflow")
+_TASK_OPTIONS = (*ScheduleOptions.__annotations__, "workflow", "strict")
 _DEFINITION_OPTIONS = set(_TASK_OPTIONS) - JobOptions.__annotations__.keys()
 _WORKER_OPTIONS = ("queues", "exclude_queues", "concurrency", "drain", "burst", "log_level", "liveness_file")
 _ADD_INSTEAD = "call its `add` instead; in a test, do so within `with app.inline():`"
@@ -123,9 +124,12 @@ class Task(Generic[P, R, C]):
     The job's payload is a JSON object with the arguments by name, so that other languages can add such jobs, and read them.
     """
 
-    def __init__(self, app: App, function: Callable[P, C], options: ScheduleOptions, *, workflow: bool = False) -> None:
+    def __init__(
+        self, app: App, function: Callable[P, C], options: ScheduleOptions, *, workflow: bool = False, strict: bool = False
+    ) -> None:
         refuse_generator(function)
-        self._is_workflow = workflow
+        check_strict(workflow=workflow, strict=strict)
+        self._is_workflow, self._is_strict = workflow, strict
         self._app, self._function, self._options = app, function, options
         self._signature, self._is_async = signature_of(function), is_coroutine_function(function)
         self._module_load = ModuleLoad.current()
@@ -326,7 +330,8 @@ class Task(Generic[P, R, C]):
         with surround(self._app._hooks(job._claimed), job):
             given = run(self._arguments(job._claimed))
             if self._is_workflow:
-                value = job._claimed._begin_workflow().run(functools.partial(self._function, *given.args, **given.kwargs))
+                call = functools.partial(self._function, *given.args, **given.kwargs)
+                value = job._claimed._begin_workflow(is_strict=self._is_strict).run(call)
             else:
                 value = self._function(*given.args, **given.kwargs)
             if inspect.isawaitable(value):
@@ -338,7 +343,7 @@ class Task(Generic[P, R, C]):
             given = await self._arguments(job)
             if self._is_workflow:
                 call = functools.partial(self._function, *given.args, **given.kwargs)
-                return await self._result(job, self._ran(await job._begin_workflow().run_async(call)))
+                return await self._result(job, self._ran(await job._begin_workflow(is_strict=self._is_strict).run_async(call)))
             return await self._result(job, self._ran(await cast(Any, self._function(*given.args, **given.kwargs))))
 
         hooks = self._app._hooks(job)
@@ -517,24 +522,30 @@ class App:
     @overload
     def task(self, function: Callable[P, R], /) -> Task[P, R, R]: ...
     @overload
-    def task(self, /, *, workflow: bool = False, **options: Unpack[ScheduleOptions]) -> _TaskDecorator: ...
-    def task(self, function: Any = None, /, *, workflow: bool = False, **options: Unpack[ScheduleOptions]) -> Any:
+    def task(
+        self, /, *, workflow: bool = False, strict: bool = False, **options: Unpack[ScheduleOptions]
+    ) -> _TaskDecorator: ...
+    def task(
+        self, function: Any = None, /, *, workflow: bool = False, strict: bool = False, **options: Unpack[ScheduleOptions]
+    ) -> Any:
         """Make a task of the function below: `@app.task`, or `@app.task(queue="mail", max_attempts=5)`.
 
         With `cron` or `every` it runs by itself as well, with the defaults of its parameters: workers set the schedule, which
         has the task's name, when they start. With `workflow`, each step has its own retries, errors are saved, and the job
-        can receive messages and restart.
+        can receive messages and restart. With `strict`, a run stops instead of leaving the path of the job's saved steps.
         """
         check_options(options, _TASK_OPTIONS, "a task")
         merged_options({}, options)
         if isinstance(function, str):
             raise TypeError(f"a task's name is an option: write `@app.task(type={function!r})`")
         if function is None:
-            return lambda function: self._add_task(options, function, workflow)
-        return self._add_task(options, function, workflow)
+            return lambda function: self._add_task(options, function, workflow, strict)
+        return self._add_task(options, function, workflow, strict)
 
-    def _add_task(self, options: ScheduleOptions, function: Callable[..., Any], workflow: bool) -> Task[Any, Any, Any]:
-        task: Task[Any, Any, Any] = Task(self, function, {**options}, workflow=workflow)
+    def _add_task(
+        self, options: ScheduleOptions, function: Callable[..., Any], workflow: bool, strict: bool
+    ) -> Task[Any, Any, Any]:
+        task: Task[Any, Any, Any] = Task(self, function, {**options}, workflow=workflow, strict=strict)
         now = self._module_load()
         before = self._tasks.get(task.type, task)
         names = name_of(before._function), name_of(function)
@@ -813,7 +824,7 @@ def _names(queues: Sequence[str]) -> list[str]:
 def _claim_options(given: Mapping[str, Any], *others: str) -> dict[str, Any]:
     """Return the options that an app's worker passes on to its claims. `others` are the caller's own options."""
     options = dict(given)
-    for name in options.keys() & {"types", "client", "workflow"}:
+    for name in options.keys() & {"types", "client", "workflow", "strict"}:
         warn_ignored(name, "an app's worker takes it from the app and its tasks")
         del options[name]
     check_options(options.keys() & {"queue"}, _WORKER_OPTIONS, "a worker")

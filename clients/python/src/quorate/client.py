@@ -367,12 +367,21 @@ class Client:
         """End a job that has not ended. Its worker is notified."""
         run(self._client.cancel(id))
 
-    def retry(self, id: str, *, ignore_dependencies: bool = False, fresh: bool = False, from_: str | None = None) -> None:
+    def retry(
+        self,
+        id: str,
+        *,
+        ignore_dependencies: bool = False,
+        fresh: bool = False,
+        from_: str | None = None,
+        only: str | Sequence[str] | None = None,
+    ) -> None:
         """Put a job back that has ended. With `ignore_dependencies`, it runs even if its dependencies didn't complete.
 
         It resumes from what it has saved. `fresh` forgets all of that; `from_` forgets this name and everything saved later.
+        `only` runs these failed steps or child sets again, and keeps all else. Use none of them after a compensation.
         """
-        run(self._client.retry(id, ignore_dependencies=ignore_dependencies, fresh=fresh, from_=from_))
+        run(self._client.retry(id, ignore_dependencies=ignore_dependencies, fresh=fresh, from_=from_, only=only))
 
     def signal(self, id: str, name: str, value: Any = None) -> None:
         """Send a value to a job's present or later `wait_for`.

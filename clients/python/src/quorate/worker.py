@@ -41,6 +41,7 @@ from ._shared_memory import PendingClaim
 from ._signals import SignalHandler
 from ._threads import SerialThread, ThreadPool
 from ._token import Secret
+from ._workflow import check_strict
 from .aio import AsyncClient
 from .client import Added, Claimed, Client
 from .errors import ApiError, InvalidArgument, NotPermitted, QuorateError, Retry, StaleToken, TooLarge
@@ -99,7 +100,8 @@ class Worker:
     The function gets a `Claimed`, or an `AsyncClaimed` if it is `async`. What it returns is the job's result, any JSON. If it
     raises, the job is tried again after its backoff; `Retry` and `Refuse` say otherwise. `concurrency` is how many jobs it
     has at a time: threads, or tasks. `drain` is how many seconds jobs that are under way may go on once it is told to end;
-    then they are requeued, and the attempt doesn't count. With `workflow`, the function follows the rules of workflows.
+    then they are requeued, and the attempt doesn't count. With `workflow`, the function follows the rules of workflows,
+    and with `strict` those of strict workflows.
     With `burst`, it stops once no job is ready and none runs. It touches `liveness_file` every second, unless it is stuck.
     Calling the worker calls the function.
     """
@@ -130,15 +132,18 @@ class Worker:
         drain: Seconds | None = None,
         client: AsyncClient | None = None,
         workflow: bool = False,
+        strict: bool = False,
         burst: bool = False,
         liveness_file: str | os.PathLike[str] | None = None,
         **ability: Unpack[Ability],
     ) -> None:
-        check_ability(ability, "a worker", "types", "concurrency", "drain", "client", "workflow", "burst", "liveness_file")
+        own = ("types", "concurrency", "drain", "client", "workflow", "strict", "burst", "liveness_file")
+        check_ability(ability, "a worker", *own)
+        check_strict(workflow=workflow, strict=strict)
         if not isinstance(concurrency, int | float) or concurrency < 1:
             raise ValueError(f"concurrency must be at least 1, got {concurrency!r}")
         refuse_generator(function)
-        self._function, self._concurrency, self._is_workflow = function, concurrency, workflow
+        self._function, self._concurrency, self._is_workflow, self._is_strict = function, concurrency, workflow, strict
         self._drain = None if drain is None else milliseconds("drain", drain) / 1000
         self._client = client or AsyncClient()
         self._adder = Client._of(self._client)
@@ -163,7 +168,7 @@ class Worker:
             return name
         made = functools.partial(Worker, concurrency=self._concurrency, drain=self._drain, client=self._client, **self._claims)
         made = functools.partial(made, burst=self._burst, liveness_file=self._liveness_file)
-        return functools.partial(made, workflow=self._is_workflow), (self._function, *self._queues)
+        return functools.partial(made, workflow=self._is_workflow, strict=self._is_strict), (self._function, *self._queues)
 
     def _function_for(self, job: AsyncClaimed) -> Callable[[Any], Any]:  # noqa: ARG002
         """Return the function that does a job."""
@@ -172,10 +177,10 @@ class Worker:
         return self._function
 
     def _run_workflow(self, job: Claimed) -> Any:
-        return job._claimed._begin_workflow().run(lambda: self._function(job))
+        return job._claimed._begin_workflow(is_strict=self._is_strict).run(lambda: self._function(job))
 
     async def _run_workflow_async(self, job: AsyncClaimed) -> Any:
-        return await job._begin_workflow().run_async(lambda: self._function(job))
+        return await job._begin_workflow(is_strict=self._is_strict).run_async(lambda: self._function(job))
 
     def _flushes(self) -> list[WorkerHook]:
         """Return the functions that send buffered traces."""
@@ -928,6 +933,7 @@ def worker(
     drain: Seconds | None = None,
     client: AsyncClient | None = None,
     workflow: bool = False,
+    strict: bool = False,
     burst: bool = False,
     liveness_file: str | os.PathLike[str] | None = None,
     **ability: Unpack[Ability],
@@ -942,6 +948,7 @@ def worker(
         drain=drain,
         client=client,
         workflow=workflow,
+        strict=strict,
         burst=burst,
         liveness_file=liveness_file,
         **ability,

@@ -94,8 +94,11 @@ class _DjangoApp(App):
         if job.type != type_of(task.module_path):
             raise Refuse(f"the job has the type {job.type}, but the task in its payload requires {type_of(task.module_path)}")
         with surround(self._hooks(job._claimed), job):
-            is_workflow = bool(self._settings.options_for(task).get("workflow"))
-            return run_attempt(task, job._claimed, is_workflow=is_workflow, shares_loop=self._has_worker_hooks)
+            options = self._settings.options_for(task)
+            is_workflow, is_strict = bool(options.get("workflow")), bool(options.get("strict"))
+            return run_attempt(
+                task, job._claimed, is_workflow=is_workflow, is_strict=is_strict, shares_loop=self._has_worker_hooks
+            )
 
     def _report_failure(self, *args: Any, **kwargs: Any) -> None:
         super()._report_failure(*args, **kwargs)

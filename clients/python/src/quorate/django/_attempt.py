@@ -44,7 +44,7 @@ def manage_connections(_: Any) -> Iterator[None]:
         close_old_connections()
 
 
-def run_attempt(task: Any, job: AsyncClaimed, *, is_workflow: bool, shares_loop: bool) -> Any:
+def run_attempt(task: Any, job: AsyncClaimed, *, is_workflow: bool, is_strict: bool, shares_loop: bool) -> Any:
     """Run a task in the job's thread, and return its result. With `shares_loop`, coroutines run on the worker's loop."""
 
     def announce_failure(error: BaseException) -> None:
@@ -62,7 +62,7 @@ def run_attempt(task: Any, job: AsyncClaimed, *, is_workflow: bool, shares_loop:
     job._failure_hooks += (surround([manage_connections], job)(announce_failure),)
     try:
         call = partial(_call, task, result, job, job._loop if shares_loop else None)
-        value = job._begin_workflow().run(call) if is_workflow else call()
+        value = job._begin_workflow(is_strict=is_strict).run(call) if is_workflow else call()
     except BaseException as error:
         job._error_text = error_text(error, job._masked)
         if not (job._has_timed_out or is_suspension(error)):

@@ -34,7 +34,7 @@ def check_settings(**_: Any) -> Iterator[Any]:
         try:
             backend = BackendSettings(params)
             for options in (backend.defaults, *backend.overrides.values()):
-                validated(as_sent(None, {name: it for name, it in options.items() if name != "workflow"}))
+                validated(as_sent(None, {name: it for name, it in options.items() if name not in ("workflow", "strict")}))
         except (ImproperlyConfigured, QuorateError, TypeError, ValueError) as error:
             yield checks.Error(str(error), obj=where, id="quorate.E001")
             continue

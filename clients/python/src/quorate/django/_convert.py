@@ -70,7 +70,7 @@ def as_job(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any], options: M
     # Rounding away from 0 keeps the priorities 1 and -1 apart from the default.
     priority = 50 + int(task.priority + (task.priority > 0)) // 2
     run_at = timezone.make_aware(run_at) if run_at and timezone.is_naive(run_at) else run_at
-    job = {name: it for name, it in options.items() if name != "workflow"}
+    job = {name: it for name, it in options.items() if name not in ("workflow", "strict")}
     if run_at and job.get("expires_in"):
         # The servers count from the add, but one setting serves tasks with any `run_after`.
         job["expires_in"] = milliseconds("expires_in", job["expires_in"]) / 1000 + max(run_at.timestamp() - time.time(), 0)

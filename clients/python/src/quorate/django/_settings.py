@@ -9,6 +9,7 @@ from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 
 from .._options import check_options, closest, warn_ignored
+from .._workflow import check_strict
 from ..jobs import merged_options, milliseconds
 
 _ENTRY = ("BACKEND", "QUEUES", "OPTIONS")
@@ -61,14 +62,16 @@ class BackendSettings:
         return cls(settings.TASKS[alias])
 
     def options_for(self, task: Any) -> dict[str, Any]:
-        """Return a task's job options and `workflow`: the backend's, then the decorator's, then those for its path."""
+        """Return all of a task's options: the backend's, then the decorator's, then those for its path."""
         own = merged_options(self.defaults, getattr(task, "job_options", {}))
-        return merged_options(own, self.overrides.get(task.module_path, {}))
+        options = merged_options(own, self.overrides.get(task.module_path, {}))
+        check_strict(workflow=options.get("workflow"), strict=options.get("strict"))
+        return options
 
 
 def task_options(given: Any, where: str) -> dict[str, Any]:
     """Return the options of one task. Raises `TypeError` for an unknown name."""
-    return _checked(given, (*_JOB, "workflow"), where)
+    return _checked(given, (*_JOB, "workflow", "strict"), where)
 
 
 def _check_entry(params: Mapping[str, Any]) -> None:

@@ -169,6 +169,12 @@ impl Claimed {
         if row.omitted || is_truncated(&row.result) {
             return Err(unreadable(row.omitted_reason.as_deref().unwrap_or("it was too large")));
         }
+        if row.as_text {
+            tracing::warn!(
+                "child {} of {name} stored its result as text, because that wasn't JSON",
+                row.index
+            );
+        }
         serde_json::from_str(row.result.get()).map_err(|error| unreadable(&error.to_string()))
     }
 }
@@ -184,7 +190,8 @@ impl<Output> Children<Output> {
         let job = &self.job;
         if self.is_mismatched {
             return Err(job.misuse(format!(
-                "the jobs of {0} differ from those of an earlier run. Compute them in a step, and then retry the job with `--from {0}`",
+                "the jobs of {0} differ from those of an earlier run. Restore the earlier code. Or, if all children may run \
+                 again and nothing was refunded, compute them in a step, and then retry the job with `--from {0}`",
                 self.name
             )));
         }

@@ -20,7 +20,7 @@ use super::{
 use crate::{
     Claimed, Failure,
     queue::{OutcomeKind, StepName},
-    wire::SavedResponse,
+    wire::{LogItem, SavedResponse, WriteLogsRequest},
 };
 
 /// A step or a wait. They have separate names.
@@ -181,6 +181,9 @@ impl Claimed {
         self.change(|state| state.has_ended = true);
         // Steps may still run in other tasks.
         self.until(Duration::MAX, |state| state.pending == 0).await;
+        if self.state(|state| state.error.is_none() && (ended.is_ok() || state.restart.is_some())) {
+            self.warn_of_uncalled().await;
+        }
         if let Some(state) = self.state(|state| state.restart.clone()) {
             self.in_turn(|turn| turn.restart(state)).await?;
         }
@@ -194,6 +197,23 @@ impl Claimed {
             failure.pause_share_ms = failure.pause_share_ms.or(self.state(|it| it.pause_share_ms));
             failure
         })
+    }
+
+    /// Warns in the worker's log and in the job's, if the function hasn't called all saved steps.
+    async fn warn_of_uncalled(&self) {
+        let Some((history, _)) = self.run().history.get() else { return };
+        let warning = self.state(|state| {
+            let called: BTreeSet<_> =
+                state.calls.iter().map(|it| (it.key.0 == OutcomeKind::Step, &it.key.1)).collect();
+            history.uncalled_warning(|kind, name| {
+                super::call::is_marker(name) || called.contains(&(kind == OutcomeKind::Step, name))
+            })
+        });
+        let Some(warning) = warning else { return };
+        tracing::warn!("the job {warning}");
+        let (work_id, text) = (self.work_id.clone(), format!("warning: the job {warning}\n"));
+        let items = vec![LogItem { work_id, token: self.token, offset: 0, text, last: true }];
+        drop(timeout(RETRY_DELAY, self.api().write_logs(&WriteLogsRequest { items })).await);
     }
 
     /// The failed steps and children that an operator's retry may run again, because the function can't have acted on their failure.
@@ -210,9 +230,7 @@ impl Claimed {
             let is_step = |key: &Key| key.0 == OutcomeKind::Step;
             let called: BTreeSet<_> =
                 state.calls.iter().map(|it| (is_step(&it.key), &it.key.1)).collect();
-            let retried =
-                history.errors.iter().flatten().map(|(name, _)| (OutcomeKind::Step, name.clone()));
-            let known = order.iter().cloned().chain(retried);
+            let known = order.iter().cloned().chain(history.open_calls());
             let missed = known.filter(|key| {
                 !called.contains(&(is_step(key), &key.1)) && !super::call::is_marker(&key.1)
             });
