@@ -33,6 +33,7 @@ test("a batch shows its progress, links to a failed child and back, and is cance
   await link(page, "import").click();
   const panel = page.getByRole("region", { name: "Children" });
   await see(panel, "row 2 is invalid");
+  await see(panel, "part");
   assert.match(await panel.innerText(), /2 of 4 finished\s+Completed\s+1\s+Failed\s+1\s+Unfinished\s+2/);
   assert.deepEqual(await panel.locator(".bar i").evaluateAll((parts) => parts.map(({ style }) => style.width)), ["25%", "25%"]);
   assert.deepEqual(await buttons(page), ["Cancel…"]);

@@ -109,24 +109,36 @@ test("a workflow shows its failed steps, unread messages and restarts", async (t
   for (const text of ["CarrierError: no such address", "attempt 3", `${HOSTILE}: ${HOSTILE}`, "The next attempt is in 3"]) {
     await see(page.getByRole("region", { name: "Failed steps" }), text);
   }
-  for (const text of ["signal received, unread", "1 restart", "queue send cart checkout"]) await see(page, text);
+  for (const text of ["signal received, unread", "1 restart"]) await see(page, text);
   assert.equal(await page.getByRole("region", { name: "Unread messages" }).getByText("chekout").count(), 2);
   assert.deepEqual([await button(page, "Send signal…").count(), await page.locator("main img").count()], [0, 0]);
   await assertFits(page);
-  await cluster.post("/work/send", { work_id: "cart", topic: "checkout" });
+  await press(page, "Send message…");
+  await fill(page, { Value: "7" });
+  assert.equal(await page.locator("dialog .command code").innerText(), "queue send cart checkout --value 7");
+  await press(page, "Send the message");
+  await see(page, "Message sent to cart");
   call = await claim("cart");
   await call("complete");
   await see(page, "The job dropped 3 unread messages.");
   assert.equal(await button(page, "Start over…").count(), 0);
+  await press(page, "Retry…");
+  await see(page.getByRole("dialog"), "A workflow repeats every step");
 });
 
-test("a failed workflow shows which steps a retry runs again", async (t) => {
+test("a failed workflow shows which steps a retry runs again, and retries one", async (t) => {
   const call = await hold("saga");
   for (const step of ["ship", "refund"]) await failStep(call, step);
   await call("fail", { error: "step refund failed", retry: false, forget: ["refund"] });
-  const rows = (await open(t, "jobs/saga")).getByRole("region", { name: "Failed steps" }).getByRole("listitem");
+  const page = await open(t, "jobs/saga");
+  const rows = page.getByRole("region", { name: "Failed steps" }).getByRole("listitem");
   await see(rows.filter({ hasText: "ship" }), "replays this error");
   await see(rows.filter({ hasText: "refund" }), "runs this step again");
+  await press(rows.filter({ hasText: "ship" }), "Retry this step…");
+  await see(page.getByRole("dialog"), "a refund or another compensation");
+  await press(page, "Retry the step");
+  await see(page, "saga retried");
+  assert.deepEqual(Object.keys((await saved("saga?workflow=true")).errors), ["refund"]);
 });
 
 test("a job shows its task, arguments and steps, and their markup stays text", async (t) => {

@@ -2,7 +2,7 @@
 import { call, CallError } from "../api/client";
 import { isBatch } from "../api/jobs";
 import { parseExactly, pretty } from "../api/json";
-import type { GetResponse, Job } from "../api/types.gen";
+import type { GetResponse, Job, RetryRequest } from "../api/types.gen";
 import { command, flags } from "../text/command";
 import { capitalize, shortKey } from "../text/format";
 import { parseWholeNumber } from "../text/parse";
@@ -27,12 +27,18 @@ function effectOnChildren(verb: Verb, job: Job): string {
   return `Its failed, cancelled and expired children are retried too${exception}. Completed children don't run again.`;
 }
 
+/** The warning for a retry that makes a job forget an outcome. */
+const COMPENSATIONS = "If the job has made a refund or another compensation, add a new job instead: this one would go on as if it hadn't.";
+/** Nothing shows whether a completed job had steps, so every one gets this. */
+const RUNS_AGAIN = "It has completed, so all its work is done again. A workflow repeats every step, even if it had refunded the first run.";
+
 export function jobAction(verb: Verb, job: GetResponse): Action {
   const { work_id, children } = job;
   const { tone, done, effect } = VERBS[verb];
   const label = capitalize(verb);
-  const asks = verb !== "retry" || children !== undefined;
-  const text = children ? `${effectOnChildren(verb, job)} ${effect}` : effect;
+  const isRerun = verb === "retry" && job.state === "completed";
+  const asks = verb !== "retry" || isRerun || children !== undefined;
+  const text = isRerun ? RUNS_AGAIN : children ? `${effectOnChildren(verb, job)} ${effect}` : effect;
   return {
     label: asks ? `${label}…` : label,
     tone,
@@ -43,21 +49,26 @@ export function jobAction(verb: Verb, job: GetResponse): Action {
   };
 }
 
-async function retry(work_id: string, fresh?: true) {
+/** What a retry forgets, beside the errors that the job hasn't acted on. */
+type Forgotten = Pick<RetryRequest, "fresh" | "only">;
+
+const retryFlags = ({ fresh, only = [] }: Forgotten) => [...(fresh ? ["--fresh"] : []), ...only.map((name) => `--only=${name}`)];
+
+async function retry(work_id: string, forgotten: Forgotten = {}) {
   try {
-    await call(CALLS.retry, {}, { work_id, fresh });
+    await call(CALLS.retry, {}, { work_id, ...forgotten });
   } catch (error) {
     if (!(error instanceof CallError) || error.details?.field !== "ignore_dependencies") throw error;
-    throw new OverridableError(error.message, retryIgnoringDependencies(work_id, fresh));
+    throw new OverridableError(error.message, retryIgnoringDependencies(work_id, forgotten));
   }
 }
 
-function retryIgnoringDependencies(work_id: string, fresh?: true): Action {
+function retryIgnoringDependencies(work_id: string, forgotten: Forgotten): Action {
   return {
     label: "Retry anyway…",
     tone: "danger",
     requires: CALLS.retry,
-    command: command("retry", work_id, "--ignore-dependencies", ...(fresh ? ["--fresh"] : [])),
+    command: command("retry", work_id, "--ignore-dependencies", ...retryFlags(forgotten)),
     confirm: {
       title: `Retry ${work_id} without its dependencies?`,
       text:
@@ -65,7 +76,7 @@ function retryIgnoringDependencies(work_id: string, fresh?: true): Action {
         "This job would run without that work.",
       button: "Ignore dependencies and retry",
     },
-    run: () => call(CALLS.retry, {}, { work_id, fresh, ignore_dependencies: true }).then(() => `${work_id} retried`),
+    run: () => call(CALLS.retry, {}, { work_id, ...forgotten, ignore_dependencies: true }).then(() => `${work_id} retried`),
   };
 }
 
@@ -80,17 +91,63 @@ export function startJobOver({ work_id, children }: GetResponse): Action {
       text:
         "The job forgets its steps, checkpoint and signals, so every step runs again. " +
         (children ? "Its unfinished children are cancelled, and it adds all of its children again. " : "") +
-        "To resume where it stopped, use Retry.",
+        `To resume where it stopped, use Retry. ${COMPENSATIONS}`,
       button: "Forget and retry",
     },
-    run: () => retry(work_id, true).then(() => `${work_id} starts over`),
+    run: () => retry(work_id, { fresh: true }).then(() => `${work_id} starts over`),
+  };
+}
+
+/** Runs one failed step, or the unsuccessful children of one set, again. */
+export function retryOnly(work_id: string, name: string, what: "step" | "children"): Action {
+  const forgotten = { only: [name] };
+  return {
+    label: what === "step" ? "Retry this step…" : "Retry these children…",
+    requires: CALLS.retry,
+    command: command("retry", work_id, ...retryFlags(forgotten)),
+    confirm: {
+      title: `Retry “${shortKey(name)}” of ${work_id}?`,
+      text: `${what === "step" ? "This step runs" : "Its unsuccessful children run"} again, and all other outcomes stay. ${COMPENSATIONS}`,
+      button: `Retry the ${what}`,
+    },
+    run: () => retry(work_id, forgotten).then(() => `${work_id} retried`),
+  };
+}
+
+/** The command that sends a signal or a message. */
+function deliveryCommand(verb: string, work_id: string, name: string, value?: unknown): string {
+  const options = flags({ value: JSON.stringify(value) });
+  return command(verb, ...(name.startsWith("-") ? [...options, "--", work_id, name] : [work_id, name, ...options]));
+}
+
+/** An id that stays the same within a dialog, so that a second try after a lost response does nothing twice. */
+const dialogId = () => [...crypto.getRandomValues(new Uint32Array(3))].map((part) => part.toString(36)).join("");
+
+export function sendMessage(work_id: string, topics: string[]): Form<"topic" | "value"> {
+  const key = dialogId();
+  return {
+    label: "Send message…",
+    tone: "primary",
+    requires: "POST /work/send",
+    title: `Send a message to ${work_id}`,
+    button: "Send the message",
+    fields: {
+      topic: { label: "Topic", value: topics[0], options: Object.fromEntries(topics.map((topic) => [topic, shortKey(topic)])) },
+      value: { label: "Value (JSON, optional)", kind: "json" },
+    },
+    toAction({ topic, ...values }) {
+      const value = values.value ? parsePayload(values.value, "value") : undefined;
+      return {
+        command: deliveryCommand("send", work_id, topic, value),
+        run: () => call("POST /work/send", {}, { work_id, topic, value, key }).then(() => `Message sent to ${work_id}`),
+      };
+    },
   };
 }
 
 function signal(work_id: string, name: string, value?: unknown): Pick<Action, "command" | "run"> {
-  const options = flags({ value: JSON.stringify(value) });
   return {
-    command: command("signal", ...(name.startsWith("-") ? [...options, "--", work_id, name] : [work_id, name, ...options])),
+    command: deliveryCommand("signal", work_id, name, value),
     run: () => call("POST /work/signal", {}, { work_id, name, value }).then(() => `Signal sent to ${work_id}`),
   };
 }
@@ -134,8 +191,7 @@ export function runJobNow(work_id: string): Action {
 }
 
 export function addJob(queue?: string): Form<"queue" | "type" | "payload" | "priority" | "delay"> {
-  // With one id per dialog, a second try after a lost answer doesn't add a second job.
-  const work_id = [...crypto.getRandomValues(new Uint32Array(3))].map((part) => part.toString(36)).join("");
+  const work_id = dialogId();
   return {
     label: "Add a job…",
     requires: "POST /work/add",

@@ -171,6 +171,7 @@ export type ChildCounts = {
 };
 
 export type ChildRow = {
+  as_text?: boolean;
   error: string | null;
   index: number;
   omitted: boolean;
@@ -750,6 +751,7 @@ export type RetryRequest = {
   from?: StepName;
   ignore_dependencies?: boolean;
   limit?: number;
+  only?: Array<StepName>;
   queue?: QueueName;
   request_id?: RequestId;
   state?: JobState;
@@ -782,6 +784,7 @@ export type SavedResponse = {
   checkpoint: unknown;
   errors?: Record<string, SavedError>;
   number: number;
+  optional?: Array<Array<string>>;
   order?: Array<Array<string>>;
   postpone_ms?: number;
   read_only?: boolean;
@@ -807,6 +810,7 @@ export type SavedSummary = {
 };
 
 export type SavedWait = {
+  children?: ChildCounts;
   read: boolean;
   status: WaitStatus;
   value: unknown;
@@ -855,6 +859,19 @@ export type SchedulesResponse = {
 };
 
 export type Scope = "read" | "add" | "claim" | "manage" | "work" | "admin" | "backup";
+
+export type SendRequest = {
+  key?: StepName;
+  topic: StepName;
+  value?: unknown;
+  work_id: JobId;
+};
+
+export type SendResponse = {
+  duplicate: boolean;
+  rev: Rev;
+  work_id: JobId;
+};
 
 export type ServerFitness = {
   obstacle?: string;
@@ -1493,6 +1510,12 @@ export interface Calls {
     body: undefined;
     answer: SavedResponse;
   };
+  "POST /work/send": {
+    parameters: {
+    };
+    body: SendRequest;
+    answer: SendResponse;
+  };
   "POST /work/signal": {
     parameters: {
     };
@@ -1581,6 +1604,7 @@ export const SCOPES: Record<keyof Calls, Scope[]> = {
   "GET /work/logs/{work_id}": ["read"],
   "POST /work/retry": ["work","manage"],
   "GET /work/saved/{work_id}": ["read","claim"],
+  "POST /work/send": ["work","manage"],
   "POST /work/signal": ["work","manage"],
   "GET /work/why/{work_id}": ["read"],
   "GET /workers": ["read"],

@@ -1,6 +1,6 @@
 // One job: its timeline, error, output, payload and attempts.
 import { groupAction } from "../actions/bulk";
-import { editJob, jobAction, moveJobBack, runJobNow, sendSignal, startJobOver, wakeJob } from "../actions/job";
+import { editJob, jobAction, moveJobBack, runJobNow, sendMessage, sendSignal, startJobOver, wakeJob } from "../actions/job";
 import { CAN_MOVE_BACK, ENDED, fractionOf, HELD, isBatch, knownWorker, PARENT_TAG, WAITING } from "../api/jobs";
 import { pretty } from "../api/json";
 import { STALE, useLive } from "../api/live";
@@ -50,6 +50,7 @@ export function JobPage({ name: id }: { name: string }) {
   }
   const { state, attempts, depends_min, dead_letter_of, saved } = job;
   const wait = saved?.waits.find(({ name }) => name === saved.waiting_for);
+  const lastStep = saved?.steps.at(-1);
   const problem = currentError(job);
   const parent = job.tags[PARENT_TAG];
   const isWorkerJob = !isBatch(job);
@@ -62,6 +63,13 @@ export function JobPage({ name: id }: { name: string }) {
               {id} <CopyButton text={id} label="Copy the id" />
             </span>{" "}
             {isWaiting && !isWorkerJob ? "Waiting for its children." : wait ? <Waiting wait={wait} /> : <Summary job={job} />}
+            {lastStep && (HELD.includes(state) || state === "failed") && (
+              <>
+                {" "}
+                Its last saved step is “<LongKey text={lastStep.name} />
+                ”.
+              </>
+            )}
             {parent && (
               <>
                 {" "}
@@ -89,6 +97,7 @@ export function JobPage({ name: id }: { name: string }) {
         {wait && !wait.topics && !wait.children && (
           <ActionButton action={wait.sleep ? wakeJob(id, wait.name) : sendSignal(id, wait.name)} />
         )}
+        {wait?.topics && <ActionButton action={sendMessage(id, wait.topics)} />}
         {state === "scheduled" && !wait && isWorkerJob && <ActionButton action={runJobNow(id)} />}
         {(isWaiting || state === "failed") && isWorkerJob && <ActionButton action={editJob(job)} />}
         {!ENDED.includes(state) && <ActionButton action={jobAction("cancel", job)} />}
@@ -101,7 +110,7 @@ export function JobPage({ name: id }: { name: string }) {
       )}
       <Timeline key={id} job={job} saved={saved} wait={wait} />
       {state === "completed" && attempts.some(({ waited_for }) => waited_for) && (
-        <p class="remark">Saved steps are deleted when a job completes.</p>
+        <p class="remark">Saved steps are deleted when a job completes, so only its result and output show which path it took.</p>
       )}
       {problem && <ErrorText error={problem} />}
       {state === "failed" && job.error_group && <SameError groupId={job.error_group} />}
@@ -133,7 +142,6 @@ export function JobPage({ name: id }: { name: string }) {
             {HELD.includes(state) && <Command text={command("logs", "-f", id)} />}
             {isWaiting && <Command text={command("why", id)} />}
             {job.children && <Command text={command("children", id)} />}
-            {wait?.topics?.[0] && <Command text={command("send", ...(wait.topics[0].startsWith("-") ? ["--"] : []), id, wait.topics[0])} />}
           </Panel>
         </div>
       </div>

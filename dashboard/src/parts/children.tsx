@@ -7,6 +7,7 @@ import { capitalize, firstLine, number, plural } from "../text/format";
 import { Fact, Panel } from "../ui/layout";
 import { StateLabel } from "../ui/state";
 import { LongKey } from "../ui/text";
+import { JobName } from "./job-name";
 
 const UNSUCCESSFUL = ["failed", "cancelled", "expired"] as const;
 /** The panel lists this many unsuccessful children. */
@@ -45,9 +46,7 @@ function SetProgress({ id, set, isNamed }: { id: string; set: ChildrenSummary; i
         <ul class="list pairs saved children" aria-label="Unsuccessful children">
           {data.items.map(({ index, work_id, state, error }) => (
             <li key={index}>
-              <a class="link" href={href("jobs", work_id ?? "")}>
-                {work_id}
-              </a>
+              <ChildLink id={work_id ?? ""} />
               <StateLabel state={state as JobState} />
               {error && <p class="error-line">{firstLine(error)}</p>}
             </li>
@@ -56,6 +55,16 @@ function SetProgress({ id, set, isNamed }: { id: string; set: ChildrenSummary; i
       )}
       <Links id={id} hasUnsuccessful={unsuccessful > 0} />
     </Panel>
+  );
+}
+
+/** Names a child by its task and arguments, while it is retained. */
+function ChildLink({ id }: { id: string }) {
+  const { data } = useLive("GET /work/get/{work_id}", { work_id: id, ...STALE }, { changesWith: 0 });
+  return (
+    <a class="link" href={href("jobs", id)}>
+      {data && !data.tombstone ? <JobName job={data} /> : id}
+    </a>
   );
 }
 

@@ -1,11 +1,13 @@
 // What a job has saved: its steps, errors, waits, messages and last checkpoint.
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
+import { retryOnly } from "../actions/job";
 import { ENDED } from "../api/jobs";
 import { pretty } from "../api/json";
 import { useLive } from "../api/live";
 import type { Attempt, FailedStep, Job, JobState, SavedSummary, WaitSummary } from "../api/types.gen";
 import { bytes, duration, elapsed, number, plural } from "../text/format";
+import { ActionButton } from "../ui/action-button";
 import { Disclosure, ErrorBox, Panel } from "../ui/layout";
 import { CopyButton, LongKey, Time } from "../ui/text";
 import { Value } from "../ui/value";
@@ -54,6 +56,11 @@ export function Saved({ job: { work_id, state, attempts }, saved }: { job: Job; 
               {step.message && `: ${step.message}`}
             </p>
             <p class="soft">{outlookOf(step, state)}</p>
+            {ENDED.includes(state) && (
+              <p>
+                <ActionButton action={retryOnly(work_id, step.name, "step")} />
+              </p>
+            )}
           </>
         )}
       />
@@ -72,11 +79,19 @@ export function Saved({ job: { work_id, state, attempts }, saved }: { job: Job; 
         title="Waits and signals"
         entries={waits}
         detail={(wait) => statusOf(wait, wait.name === waiting_for, state)}
-        below={({ topics }) =>
-          topics && (
+        below={({ name, topics, children }) =>
+          topics ? (
             <p class="soft">
               Topics: <Topics topics={topics} />
             </p>
+          ) : (
+            children &&
+            children.failed + children.cancelled + children.expired > 0 &&
+            ENDED.includes(state) && (
+              <p>
+                <ActionButton action={retryOnly(work_id, name, "children")} />
+              </p>
+            )
           )
         }
       />
