@@ -55,6 +55,10 @@ BUGS = [
     Bug("python", "branch", "for it in failed if self._turn_at_call", "for it in failed if it.is_set or self._turn_at_call"),
     # A parent waits under a name that its children don't signal.
     Bug("python", "stuck", "if is_added:", "call.name += '-other'\n        if is_added:"),
+    # A strict run starts new steps although it has left the job's path.
+    Bug("python", "path", "await self._stop_unless_threaded(call)", "pass"),
+    Bug("asyncio", "path", "await self._stop_unless_threaded(call)", "pass"),
+    Bug("typescript", "path", "if (this.#isStrict && this.#replay.required.size > 0)", "if (false)"),
 ]
 
 if __name__ == "__main__":

@@ -129,6 +129,7 @@ class Client:
     folder: Path
     binary: Path
     is_workflow: bool = True
+    is_strict: bool = False
 
     @property
     def is_compiled(self) -> bool:
@@ -161,4 +162,5 @@ class Client:
         else:
             env["PYTHONPATH"] = str(self.folder / "python/src")
             command = [sys.executable, _INTERPRETERS / "worker.py", "async" if self.is_ordered else "sync", *command]
+        env["STRICT"] = "1" * self.is_strict
         return Process(command, folder / "worker.log", WORKFLOW="1" * self.is_workflow, GORACE="halt_on_error=1", **env)

@@ -18,6 +18,7 @@ from dataclasses import replace
 from pathlib import Path
 from random import Random
 
+import deploys
 from batches import run_batch, split
 from cases import Case
 from checker import violations
@@ -28,7 +29,9 @@ from proxy import FAULTS
 
 
 def _case(client: Client, seed: int, fault: str = "none", at: int = 0) -> Case:
-    generator = Generator(seed, is_workflow=client.is_workflow, has_races=client.has_races)
+    generator = (deploys.DeployGenerator if client.is_strict else Generator)(
+        seed, is_workflow=client.is_workflow, has_races=client.has_races
+    )
     return Case(seed, generator.program(), fault, at)
 
 
@@ -62,14 +65,17 @@ class _Test:
         return cases
 
     def _judge(self, client: Client, cases: list[Case], expected: str | None = None) -> bool:
-        found = {case: texts for case in cases if (texts := list(violations(case, client)))}
+        check = deploys.violations if client.is_strict else violations
+        found = {case: texts for case in cases if (texts := list(check(case, client)))}
         if expected:
             caught = [it for texts in found.values() for it in [it for it in texts if it.startswith(f"{expected}:")][:1]]
             print(f"{client.name}: {len(caught)} of {len(cases)} jobs show the expected bug", *caught[:1], sep="; ")
             return bool(caught)
         for case, texts in list(found.items())[:10]:
             print(f"{texts[0]}\n  history: {case.path}")
-            if case.fault != "upgrade":
+            if client.is_strict:
+                print(f"  replay.py deploy {client.name} --seed {case.seed} --programs 1")
+            elif case.fault != "upgrade":
                 print(f"  replay.py one {client.name} --seed {case.seed} --fault {case.fault} --at {case.at}")
         for case in list(found)[:1]:
             print(for_shell(case.program), case.path.read_text(), sep="\n\n")
@@ -122,11 +128,17 @@ class _Test:
         async with self._server(client) as server:
             return await self._run(server, client, [_case(client, seed + turn * len(self._seeds)) for seed in self._seeds])
 
+    async def deploy(self, client: Client) -> bool:
+        """Change the code of strict workflows while they run."""
+        client = replace(client, is_strict=True)
+        return client.name not in deploys.STRICT or self._judge(client, await self._uninterrupted(client))
+
     async def planted(self, client: Client) -> bool:
         """Expect the checker to find each planted bug within ten rounds of programs."""
         results = []
         for bug in (it for it in BUGS if it.client == client.name):
-            faulty = replace(client, folder=bug.plant(client.folder, Path(tempfile.mkdtemp(dir=self._folder))))
+            folder = bug.plant(client.folder, Path(tempfile.mkdtemp(dir=self._folder)))
+            faulty = replace(client, folder=folder, is_strict=bug.check == "path")
             for turn in range(10):  # The rarest bug shows in one of a hundred programs.
                 if is_caught := self._judge(faulty, await self._uninterrupted(faulty, turn), bug.check):
                     break

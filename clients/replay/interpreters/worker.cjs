@@ -68,6 +68,12 @@ async function work(job) {
     const { children } = node;
     let value = "";
     switch (node.op) {
+      case "deploy": {
+        const runs = readFileSync(job.id, "utf8").split(" begin ").length - 1;
+        const isDeployed = node.runs[0] <= runs && runs < node.runs[1];
+        if (isDeployed) log("deployed");
+        return evaluate(children[Number(isDeployed)]);
+      }
       case "sequence":
         for (const child of children) value += await evaluate(child);
         return value;
@@ -109,4 +115,4 @@ async function work(job) {
   return logged(evaluate(job.payload), "end completed", "end failed");
 }
 
-void new quorate.Worker(queue, work, { concurrency: Number(slots), ...(workflow && { workflow }) }).run();
+void new quorate.Worker(queue, work, { concurrency: Number(slots), ...(workflow && { workflow }), ...(process.env.STRICT && { strict: true }) }).run();

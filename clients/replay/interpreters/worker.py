@@ -82,9 +82,17 @@ class _Run:
     def is_first(self, event: str) -> bool:
         return event not in Path(self.job.id).read_text()
 
+    def version(self, deploy: Node) -> Node:
+        is_deployed = Path(self.job.id).read_text().count(" begin ") in range(*deploy["runs"])
+        if is_deployed:
+            self.log("deployed")
+        return dict(deploy["children"][is_deployed])
+
     def evaluate(self, node: Node) -> str:
         children = node["children"]
         match node["op"]:
+            case "deploy":
+                return self.evaluate(self.version(node))
             case "sequence":
                 return "".join([self.evaluate(it) for it in children])
             case "if":
@@ -130,6 +138,8 @@ class _Run:
     async def evaluate_async(self, node: Node) -> str:
         children, evaluate = node["children"], self.evaluate_async
         match node["op"]:
+            case "deploy":
+                return await evaluate(self.version(node))
             case "sequence":
                 return "".join([await evaluate(it) for it in children])
             case "if":
@@ -208,5 +218,6 @@ async def _work_async(job: Any) -> str:
 if __name__ == "__main__":
     mode, queue, slots = sys.argv[1:]
     options: dict[str, Any] = {"workflow": True} if IS_WORKFLOW else {}
+    options |= {"strict": True} if os.environ["STRICT"] else {}
     function = _work if mode == "sync" else _work_async
     quorate.Worker(function, queue, concurrency=int(slots), **options).run()
