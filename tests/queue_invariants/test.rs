@@ -27,7 +27,9 @@ fn rounds() -> usize {
 }
 
 fn histories(rounds: usize) -> impl Iterator<Item = (u64, Vec<Step>)> {
-    let pairs = features::pairs().repeat(rounds);
+    let mut pairs = features::pairs().repeat(rounds);
+    // Few jobs both expire and are purged.
+    pairs.extend([(features::Feature::Expiry, features::Feature::Purge)].repeat(10 * rounds));
     (0..).zip(pairs).map(|(seed, pair)| (seed, history::generate(seed, pair)))
 }
 

@@ -398,7 +398,10 @@ impl Run {
                 vec![Command::Cancel(Cancel { job }), Command::Operate(discard)],
             );
         }
-        calls::apply(&mut state, now + 3_600_000, vec![]);
+        // An unsuccessful child leaves within one retention after its parent.
+        for hours in [1, 2] {
+            calls::apply(&mut state, now + hours * 3_600_000, vec![]);
+        }
         let is_of_set =
             |record: &Record| matches!(record, Record::Family(..) | Record::ChildRow(..));
         let (jobs, left) =
