@@ -91,7 +91,14 @@ async fn step_dropped_by_try_join_never_runs_after_the_refund() {
             effects.step(&job, "hangs").await?;
             effects.step(&job, "ship").await
         };
-        let failure = tokio::try_join!(shipping, effects.step(&job, "fails")).unwrap_err();
+        // Otherwise the other step may be dropped before it has started.
+        let failing = job.step("fails", || async {
+            while effects.0.lock().unwrap().is_empty() {
+                tokio::task::yield_now().await;
+            }
+            effects.run("fails").await
+        });
+        let failure = tokio::try_join!(shipping, failing).unwrap_err();
         effects.step(&job, "refund").await?;
         job.sleep("first", NAP).await?;
         job.sleep("second", NAP).await?;
