@@ -262,6 +262,8 @@ async fn the_schemas_of_requests_are_what_the_server_reads() {
                 ("/queues/name", "max_attempts") => body["max_age_ms"] = Value::Null,
                 ("/work/children", "name") => body["token"] = json!(1),
                 ("/work/children", "items") => body["total"] = json!(1),
+                // An empty list is rejected, so that it can't become a plain retry.
+                ("/work/retry", "only") => body["only"] = json!(["step"]),
                 ("/work/save", "error") => {
                     (body["workflow"], body["value"]) = (json!(true), Value::Null);
                 }
