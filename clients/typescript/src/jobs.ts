@@ -4,11 +4,11 @@ import { newId } from "./ids.js";
 import type { Json } from "./json.js";
 import { checkedJson, optionsOf, toApiFields } from "./options.js";
 import { retryFields, type Backoff } from "./retries.js";
-import { summaryOf, type SavedSummary } from "./saved.js";
+import { summaryOf, type ChildCounts, type ChildState, type SavedSummary } from "./saved.js";
 import { fittedTags } from "./tags.js";
 import { keyOf } from "./unique.js";
 
-export type { Backoff, Json };
+export type { Backoff, ChildCounts, ChildState, Json };
 
 /** The states of a job; it has ended in the last four. */
 export type State =
@@ -90,12 +90,6 @@ export interface Attempt {
   /** Why it was released. */
   reason?: string;
 }
-
-/** The state of a child job in its parent's records. */
-export type ChildState = "unfinished" | "completed" | "failed" | "cancelled" | "expired";
-
-/** How many children a `gather` or batch has in `total`, how many of those were `added`, and how many are in each state. */
-export type ChildCounts = Record<"total" | "added" | ChildState, number>;
 
 /** How a child job has ended. */
 export interface ChildOutcome<Result = Json> {

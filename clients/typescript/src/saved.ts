@@ -1,7 +1,12 @@
 // What a job has saved: steps, waits and a checkpoint.
 
-import type { ChildCounts } from "./jobs.js";
 import type { Json } from "./json.js";
+
+/** The state of a child job in its parent's records. */
+export type ChildState = "unfinished" | "completed" | "failed" | "cancelled" | "expired";
+
+/** How many children a `gather` or batch has in `total`, how many of those were `added`, and how many are in each state. */
+export type ChildCounts = Record<"total" | "added" | ChildState, number>;
 
 /** A value as it comes back from JSON: a `Date` is its text, `undefined` is `null`, and methods are gone. */
 export type Stored<Value> =
