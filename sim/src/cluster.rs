@@ -683,6 +683,14 @@ impl Cluster<'_> {
         true
     }
 
+    /// Asks to remove the first host, unless a voter was removed already; whether it did.
+    pub fn order_first_removal(&mut self) -> bool {
+        let [_, removed, _] = CHANGES;
+        let is_due = self.recorder.counted(removed) == 0;
+        self.order(is_due.then(|| VoterChange::Remove { label: HOSTS[0].to_owned() }));
+        is_due
+    }
+
     /// Asks for the vote of a host that has none, if there is one.
     pub fn order_return(&mut self) {
         let owed = self.owed();

@@ -238,13 +238,20 @@ impl Run<'_> {
         self.step_until_done(RunPhase::Read, &all, READ)
     }
 
-    /// Heals all, and has every host become a voter again. Where no disk was lost so far, because a vote was
-    /// missing each time, one is lost now.
+    /// Heals all, and has every host become a voter again. Where no disk was lost or no voter removed so far, because a
+    /// vote was missing each time, that happens now.
     fn make_whole(&mut self) -> Result<(), String> {
         self.cluster.note("all are to vote");
         self.cluster.heal();
         self.step_until_whole()?;
-        if self.cluster.lose_first_disk() { self.step_until_whole() } else { Ok(()) }
+        if self.cluster.lose_first_disk() {
+            self.step_until_whole()?;
+        }
+        let deadline = self.cluster.elapsed() + WHOLE;
+        while self.cluster.elapsed() < deadline && self.cluster.order_first_removal() {
+            self.step_until(self.cluster.elapsed() + BETWEEN_ORDERS)?;
+        }
+        self.step_until_whole()
     }
 
     fn step_until_whole(&mut self) -> Result<(), String> {
