@@ -91,6 +91,35 @@ async fn a_failed_sync_stops_the_replica_and_the_others_go_on() {
     write(&others, "after").await;
 }
 
+// A follower that is catching up names no leader, and its status changes with every append.
+#[tokio::test(flavor = "current_thread")]
+async fn the_status_ends_when_a_sync_fails_during_a_catch_up() {
+    for (writes, syncs) in [(3, 0), (3, 1), (40, 0), (40, 1), (40, 2), (40, 3)] {
+        let (mut nodes, disks) = three_in_memory(PowerLossMode::Lose).await;
+        let at = (leader(&nodes).await + 1) % 3;
+        nodes[at].stop().await;
+        for number in 0..writes {
+            write(&nodes, &format!("{number}")).await;
+        }
+        let leading = leader(&nodes).await;
+        nodes[leading].replica().snapshot().await.unwrap();
+        nodes[at].start().await;
+        disks[at].fail_sync_after(syncs);
+        let mut status = nodes[at].replica().status();
+        let writing = async {
+            loop {
+                _ = nodes[leading].replica().propose("more".into()).await;
+                tokio::task::yield_now().await;
+            }
+        };
+        let ending = timeout(TIMEOUT, async { while status.changed().await.is_ok() {} });
+        tokio::select! {
+            () = writing => {}
+            ended = ending => assert!(ended.is_ok(), "{writes} writes, {syncs} syncs"),
+        }
+    }
+}
+
 #[tokio::test(flavor = "current_thread")]
 async fn a_failed_sync_of_a_promise_stops_the_replica() {
     let mut nodes = fresh(2, 2, 2);
