@@ -139,3 +139,16 @@ tests:
       - expr: count by (job) (ALERTS{alertstate="firing", alertname="QuorateFailedJobsDropped"})
         eval_time: 3h30m
         exp_samples: []
+  - name: a filling memory pages in its last hour
+    interval: 1m
+    input_series:
+      - {series: 'queue_raft_is_leader{job="quorate"}', values: 1x20}
+      - {series: 'queue_full_in_seconds{job="quorate", code="memory_filling"}', values: 4200-60x20}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 9m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 13m
+        exp_samples:
+          - {labels: '{alertname="QuorateFullSoon"}', value: 1}

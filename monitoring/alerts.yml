@@ -138,6 +138,18 @@ groups:
           description: >-
             `queue status` names the server and the ways out: cancel waiting jobs, give the server more memory, or remove it from
             the cluster.
+      - alert: QuorateFullSoon
+        expr: min by (job, code) (queue_full_in_seconds) < 3600
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: >-
+            The {{ if eq $labels.code "disk_filling" }}disk{{ else }}memory{{ end }} of a server of the queue will be full in
+            about {{ $value | humanizeDuration }}.
+          description: >-
+            New jobs will then be refused. `queue status` says what is growing, and how to stop it. If it doesn't, ask each
+            server with `queue status --addr`.
       - alert: QuorateExpiring
         expr: max by (job, code) (queue_troubles{code=~"token_expiring|certificate_expiring"}) > 0
         for: 5m

@@ -31,10 +31,11 @@ fn run(folder: &Path, arguments: &[&str]) -> Output {
     command.output().expect("the harness starts")
 }
 
-/// Runs `failover` with a slow writer. At the default rate, a debug build needs most of two cores. With less, the unanswered
-/// writes pile up until their node responds to nobody in time.
+/// Runs `failover` with a slow writer. At the default rate, a debug build needs most of two cores, so only the nightly run uses that,
+/// with one test at a time.
 fn kill_leader(folder: &Path, arguments: &[&str]) -> Output {
-    let common = ["failover", "--fault", "kill", "--gap-goal", "none", "--write-every", "100"];
+    let every = std::env::var("FAILOVER_WRITE_EVERY").unwrap_or_else(|_| "100".to_owned());
+    let common = ["failover", "--fault", "kill", "--gap-goal", "none", "--write-every", &every];
     run(folder, &[&common, arguments].concat())
 }
 

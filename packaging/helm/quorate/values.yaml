@@ -49,11 +49,14 @@ storage:
 ipFamily: any
 clusterDomain: cluster.local
 
-# Set to null for platforms that assign the user, such as OpenShift.
+# Set to false for platforms that assign the user, such as OpenShift.
 user: 999
 
 podLabels: {}
 podAnnotations: {}
+# The same for the pods of Jobs, for example to keep a service mesh's sidecar out of them.
+jobPodLabels: {}
+jobPodAnnotations: {}
 priorityClassName: ""
 # Jobs use the node selector and the tolerations too.
 nodeSelector: {}

@@ -40,3 +40,5 @@ backup:
 restore: {file: last.backup, downloader: *transfer}
 monitoring: {podMonitor: true, alerts: true, labels: {release: prometheus}}
 networkPolicy: {enabled: true, clients: [{ipBlock: {cidr: 10.0.0.0/8}}]}
+jobPodLabels: {team: shop}
+jobPodAnnotations: {sidecar.istio.io/inject: "false"}

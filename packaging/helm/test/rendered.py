@@ -18,6 +18,12 @@ for selector in selectors:
     selected = [it for it in (servers, *jobs) if selector.items() <= it["metadata"]["labels"].items()]
     assert selected == [servers], f"{selector} must select the servers, and no Job"
 
+callers = [it["podSelector"].get("matchLabels") for it in specs["NetworkPolicy", "jobs-quorate"]["ingress"][1]["from"][:2]]
+for job in (it["metadata"] for it in jobs):
+    labels = job["labels"] | {"app.kubernetes.io/instance": "an Argo CD application"}
+    assert any(it.items() <= labels.items() for it in callers), "the network policy must allow the Jobs"
+    assert (labels["team"], job["annotations"]) == ("shop", {"sidecar.istio.io/inject": "false"})
+
 variables = {it["name"]: it.get("value") for it in servers["spec"]["containers"][0]["env"]}
 assert (variables["QUEUE_ARCHIVE_MAX_BYTES"], variables["QUEUE_GOSSIP"]) == ("10000000000", "false")
 alerts = Path(__file__).resolve().parents[3] / "monitoring/alerts.yml"

@@ -66,7 +66,7 @@ class Pod:
                     return None
                 folder = self.claims[claim["claimName"]]
             elif secret := volume.get("secret"):
-                if (items := self.secrets.get(secret["secretName"])) is None:
+                if (items := self.secrets.get(secret["secretName"], {} if secret.get("optional") else None)) is None:
                     return None
                 for name, text in items.items():
                     if not (folder / name).exists() or (folder / name).read_text() != text:

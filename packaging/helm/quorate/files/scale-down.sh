@@ -55,7 +55,7 @@ retry() {
 has_removed=true
 while $has_removed; do
   has_removed=false
-  retry "no server names the voters. If this change doesn't lower replicas, repeat it with --no-hooks" find_leaving
+  retry "no server names the voters. If this change doesn't lower replicas, skip this hook: use Helm's --no-hooks, or a selective sync in Argo CD" find_leaving
   ((${#leaving[@]})) || break
   for ((n = 0; n < REPLICAS; n++)); do
     retry "$NAME-$n must stay, but isn't a voter in contact with a leader" is_voting "$n"

@@ -22,6 +22,15 @@ app.kubernetes.io/instance: {{ include "quorate.name" . }}
 app.kubernetes.io/component: quorate-job
 {{- end }}
 
+{{/* Argo CD may overwrite the label `app.kubernetes.io/instance`, so the network policy also selects `quorate-job-of`. */}}
+{{- define "quorate.jobMetadata" -}}
+labels:
+  {{- include "quorate.jobLabels" . | fromYaml | merge (dict "quorate-job-of" (include "quorate.name" .)) | mustMergeOverwrite (.Values.jobPodLabels | default dict | deepCopy) | toYaml | nindent 2 }}
+{{- with .Values.jobPodAnnotations }}
+annotations: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+
 {{/* The fields that all pods share. */}}
 {{- define "quorate.pod" -}}
 securityContext:
@@ -106,5 +115,5 @@ accessModes: [ReadWriteOnce]
 storageClassName: {{ quote . }}
 {{- end }}
 resources:
-  requests: {storage: {{ .Values.storage.size }}}
+  requests: {storage: {{ toJson .Values.storage.size | trimAll `"` }}}
 {{- end }}

@@ -13,8 +13,7 @@ spec:
       activeDeadlineSeconds: {{ int64 .Values.backup.timeoutSeconds }}
       template:
         metadata:
-          labels:
-            {{- include "quorate.jobLabels" . | nindent 12 }}
+          {{- include "quorate.jobMetadata" . | nindent 10 }}
         spec:
           {{- include "quorate.pod" . | nindent 10 }}
           {{- with .Values.backup.serviceAccountName }}

@@ -18,6 +18,9 @@ spec:
         - {port: 8771, protocol: UDP}
     - from:
         - podSelector:
+            matchLabels: {quorate-job-of: {{ $name }}}
+        # A rollback runs the hook of an older chart, which has only these labels.
+        - podSelector:
             matchLabels:
               {{- include "quorate.jobLabels" . | nindent 14 }}
         {{- with .Values.networkPolicy.clients }}{{ toYaml . | nindent 8 }}{{ end }}

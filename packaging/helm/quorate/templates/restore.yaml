@@ -23,8 +23,7 @@ spec:
   backoffLimit: 0
   template:
     metadata:
-      labels:
-        {{- include "quorate.jobLabels" $ | nindent 8 }}
+      {{- include "quorate.jobMetadata" $ | nindent 6 }}
     spec:
       {{- include "quorate.pod" $ | nindent 6 }}
       {{- with $.Values.backup.serviceAccountName }}

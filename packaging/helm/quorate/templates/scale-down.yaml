@@ -18,8 +18,7 @@ spec:
   ttlSecondsAfterFinished: 86400
   template:
     metadata:
-      labels:
-        {{- include "quorate.jobLabels" . | nindent 8 }}
+      {{- include "quorate.jobMetadata" . | nindent 6 }}
     spec:
       {{- include "quorate.pod" . | nindent 6 }}
       automountServiceAccountToken: false
@@ -44,4 +43,6 @@ spec:
           volumeMounts:
             - {name: cluster-key, mountPath: /etc/quorate, readOnly: true}
       volumes:
-        {{- include "quorate.keyVolume" . | nindent 8 }}
+        # Argo CD runs the hook before it creates the Secret.
+        - name: cluster-key
+          secret: {secretName: {{ include "quorate.keySecret" . | quote }}, defaultMode: 0440, optional: true}

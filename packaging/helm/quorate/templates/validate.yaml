@@ -2,8 +2,8 @@
 {{- if regexMatch "[:@][^/]*$" .Values.image.repository }}
 {{- fail "image.repository must have no tag or digest: put that into image.tag" }}
 {{- end }}
-{{- if hasKey .Values.podLabels "app" }}
-{{- fail "podLabels can't change the label `app`, which the Services select" }}
+{{- if or (hasKey .Values.podLabels "app") (hasKey (.Values.jobPodLabels | default dict) "app") }}
+{{- fail "podLabels and jobPodLabels can't set the label `app`, which the Services select" }}
 {{- end }}
 {{- if hasKey .Values.settings "hold_upgrade" }}
 {{- fail "set holdUpgrade instead of settings.hold_upgrade" }}
@@ -22,8 +22,9 @@
 {{- $bytes := dict }}
 {{- range $kind, $amounts := .Values.resources }}
 {{- with $amounts.memory }}
-{{- $units := dict "M" 1e6 "G" 1e9 "T" 1e12 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 }}
-{{- $_ := set $bytes $kind (mulf (regexFind "^[0-9.]+" .) (get $units (regexFind "[A-Za-z]+$" .))) }}
+{{- $units := dict "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 "Pi" 1125899906842624 }}
+{{- $text := toJson . | trimAll `"` }}
+{{- $_ := set $bytes $kind (mulf (regexFind "^[0-9.e]+" $text) (get $units (regexFind "[A-Za-z]+$" $text))) }}
 {{- end }}
 {{- end }}
 {{- if and $bytes.limits $bytes.requests (gt $bytes.requests $bytes.limits) }}
