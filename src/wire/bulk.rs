@@ -470,6 +470,9 @@ pub struct ErrorGroup {
     pub work_id: JobId,
     /// The complete error of that job.
     pub example: String,
+    /// A text that is true of all these jobs: their error, with `#` in place of the words that differ. Absent before release 0.7.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
 }
 
 /// The response to `GET /work/errors`.

@@ -146,7 +146,7 @@ pub struct LogVersion {
 pub struct Trouble {
     /// The kind of problem: `log_failed`, `replicas_differ`, `two_clusters`, `stalled`, `no_cluster`,
     /// `alone_by_mistake`, `no_vote`, `no_leader`, `disk_short`, `memory_short`, `connections_full`, `payload_damaged`,
-    /// `voter_lagging`, `memory_filling`, `overloaded`, `disk_slow`, `clock_off`, `leaders_lost`, `dns_failing`,
+    /// `voter_lagging`, `memory_filling`, `disk_filling`, `overloaded`, `disk_slow`, `clock_off`, `leaders_lost`, `dns_failing`,
     /// `gossip_unreadable`, `gossip_blocked`,
     /// `token_expiring`, `settings_unusable`, `certificate_unusable`, `certificate_expiring`, `key_changing`,
     /// `log_unverified`, `jobs_failing`, `queue_unattended`, `queue_misconfigured`, `schedule_late`, `dead_letters` or

@@ -143,7 +143,7 @@ pub struct Backoff {
 
 impl Backoff {
     /// The first attempt that starts this long after the first failure, without jitter.
-    fn attempts_within(&self, duration: Duration) -> Option<u32> {
+    pub fn attempts_within(&self, duration: Duration) -> Option<u32> {
         let seconds = |ms| Duration::from_millis(ms).as_secs_f64();
         let (mut wait, mut left) = (seconds(self.initial_ms), duration.as_secs_f64());
         (1..=queue::MAX_ATTEMPTS_MAX).find(|_| {

@@ -32,6 +32,7 @@ pub struct RetryRequest {
     pub from: Option<StepName>,
     /// With `work_id`: runs these failed steps, and the unsuccessful children of these sets, again. All other outcomes stay.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(min = 1))]
     pub only: Vec<StepName>,
     /// Whether the call only shows what it would do. Default: `false`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

@@ -290,6 +290,9 @@ pub struct SavedResponse {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<Vec<Vec<String>>>")]
     pub optional: Option<Vec<(OutcomeKind, StepName)>>,
+    /// With `workflow`: the steps that were between their attempts when the job was retried. A strict workflow must call them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub started: Vec<StepName>,
     /// With `workflow`: how often the job has restarted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restarts: Option<u64>,

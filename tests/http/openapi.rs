@@ -262,8 +262,6 @@ async fn the_schemas_of_requests_are_what_the_server_reads() {
                 ("/queues/name", "max_attempts") => body["max_age_ms"] = Value::Null,
                 ("/work/children", "name") => body["token"] = json!(1),
                 ("/work/children", "items") => body["total"] = json!(1),
-                // An empty list is rejected, so that it can't become a plain retry.
-                ("/work/retry", "only") => body["only"] = json!(["step"]),
                 ("/work/save", "error") => {
                     (body["workflow"], body["value"]) = (json!(true), Value::Null);
                 }
@@ -308,6 +306,7 @@ fn least_of(schema: &Value, document: &Value) -> Value {
         Some("boolean") => json!(false),
         Some("integer" | "number") => json!(1),
         Some("string") => json!("a"),
+        Some("array") if schema["minItems"] == 1 => json!([least_of(&schema["items"], document)]),
         Some("array") => json!([]),
         Some("object") => {
             let of_choice = first_choice.and_then(|choice| choice["required"].as_array());

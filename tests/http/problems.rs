@@ -320,7 +320,11 @@ async fn failures_of_the_last_minutes_come_before_older_troubles() {
     assert_eq!(subjects(&site, "dead_letters").await, ["new", "old"]);
     fail(&site, "old").await;
     let status = site.get("/status").await.json();
-    assert_eq!(status["headline"], "3 jobs of queue old have failed", "it grows again");
+    assert_eq!(
+        status["troubles"][0]["headline"], "3 jobs of queue old have failed",
+        "it grows again"
+    );
+    assert_eq!(status["headline"], "4 jobs of 2 queues have failed");
     assert_eq!(status["troubles"][0]["since_at_ms"], since_at_ms);
 }
 

@@ -129,6 +129,7 @@ fn compare_workflow(saved: &SavedView, model: &Model, job: &Job) -> Result<(), S
         (StepFailure { name, kind, attempt, is_final, retry_in_ms }, message, at, view.reruns)
     });
     same("the errors of steps", &errors.collect(), &model.error_views(job))?;
+    same("the started steps", &saved.started().collect(), &job.started())?;
     same("the order of outcomes", &saved.order(), &job.order())?;
     let unread: Vec<_> = saved.messages().iter().map(|it| (&it.topic, &it.value, it.at)).collect();
     let expected = job.unread().into_iter().map(|it| (&it.topic, &it.value, it.at));

@@ -283,11 +283,18 @@ impl End {
 }
 
 impl Job {
-    fn begin_anew(&mut self) {
+    fn begin_anew(&mut self, keeps_started: bool) {
         (self.used, self.lost, self.expires_at, self.not_before) = (0, 0, None, None);
         (self.progress, self.result, self.doomed, self.waiting) = (None, None, None, None);
         let last = self.last_token();
-        self.saved.retain(|item| !matches!(item, saved::Item::Error(it) if it.reruns(last)));
+        self.saved.retain_mut(|item| match item {
+            saved::Item::Error(it) if keeps_started && !it.failure.is_final => {
+                (it.failure.attempt, it.backoff_until) = (0, None);
+                true
+            }
+            saved::Item::Error(it) => !it.reruns(last),
+            _ => true,
+        });
     }
 
     /// What everybody is told that it is.

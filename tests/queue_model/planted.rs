@@ -277,6 +277,13 @@ pub(crate) enum Rule {
     UnsuccessfulChildrenStay,
     ChildrenFollowFailedParents,
     RowsNoteText,
+    StartedStepsStay,
+    LevelsBoundChildren,
+    IdleSetsWakeParents,
+    NewestParentsContinue,
+    BatchIdsAreReused,
+    PagesRepeatAfterRelease,
+    OtherDependentsPassCancels,
 }
 
 const RULES: [Rule; 39] = [
@@ -464,7 +471,8 @@ const RULES_SINCE_8: [Rule; 18] = [
 ];
 
 /// The rules that runs with workflows notice. `large/workflows.rs` has the others.
-const RULES_OF_WORKFLOWS: [Rule; 60] = [
+const RULES_OF_WORKFLOWS: [Rule; 61] = [
+    Rule::StartedStepsStay,
     Rule::FilterByStepRetry,
     Rule::UnsavedJobsFailInPlace,
     Rule::InterruptionsAreFree,
@@ -528,7 +536,7 @@ const RULES_OF_WORKFLOWS: [Rule; 60] = [
 ];
 
 /// The rules that runs with child sets notice, by the bug that ignoring them plants.
-const RULES_OF_CHILDREN: [Rule; 37] = [
+const RULES_OF_CHILDREN: [Rule; 43] = [
     // An early callback.
     Rule::CancelsPrecedeCallbacks,
     Rule::RetrySweepsHoldWaits,
@@ -573,6 +581,12 @@ const RULES_OF_CHILDREN: [Rule; 37] = [
     Rule::ShortageCutsRowErrors,
     Rule::LostChildrenHaveErrors,
     Rule::RowsNoteText,
+    Rule::LevelsBoundChildren,
+    Rule::IdleSetsWakeParents,
+    Rule::NewestParentsContinue,
+    Rule::BatchIdsAreReused,
+    Rule::PagesRepeatAfterRelease,
+    Rule::OtherDependentsPassCancels,
 ];
 
 /// Within so many seeds each has to be noticed.

@@ -353,6 +353,7 @@ fn error_group(group: queue::ErrorGroup) -> ErrorGroup {
     };
     ErrorGroup {
         id: ErrorGroupId(group.id),
+        label: Some(in_full(group.label())),
         error: in_full(group.pattern),
         count: group.count,
         queues: most_frequent(group.queues),

@@ -28,9 +28,8 @@ enum Known {
     Whole(DependencyView),
     /// A completed job of which only a tombstone is left. It may have had a result.
     WithoutResult(DependencyView),
-    /// Not even a tombstone is left. With the time at which the dependent job was added, and whether the caller sees a
-    /// later job with this id.
-    Forgotten(JobId, WallMs, bool),
+    /// Not even a tombstone is left. With the time at which the dependent job was added.
+    Forgotten(Gone, WallMs),
 }
 
 /// A dependency of which neither the state nor the archive has a trace.
@@ -38,6 +37,8 @@ struct Gone {
     id: JobId,
     /// Whether the caller sees a later job with this id.
     is_reused: bool,
+    /// Whether the dependent job requires it to complete. Otherwise nothing is known of its state.
+    is_required: bool,
 }
 
 impl Gone {
@@ -77,7 +78,7 @@ pub(super) async fn of_claimed(
                 Ok(found) if call.sees(found.0.queue.as_ref()) => found,
                 Ok(_) => continue,
                 Err(gone) => {
-                    dependencies.push(gone.listed(call, may_name));
+                    dependencies.extend(gone.is_required.then(|| gone.listed(call, may_name)));
                     continue;
                 }
             };
@@ -150,11 +151,14 @@ fn known_in(call: &Call, state: &State, job: &JobId) -> Vec<Known> {
     let Some(JobOrTombstone::Job(job)) = incomplete.flatten() else {
         return views.into_iter().map(classify).collect();
     };
-    let mut views = views.into_iter().peekable();
+    let (mut views, is_required) =
+        (views.into_iter().peekable(), state.needs_all_dependencies(&job.id));
     let is_reused = |id| state.outline(id).is_some_and(|later| call.sees(later.queue.as_ref()));
-    let known = job.depends_on.iter().map(|id| match views.next_if(|it| it.id == *id) {
-        Some(view) => classify(view),
-        None => Known::Forgotten(id.clone(), job.added_at, is_reused(id)),
+    let known = job.depends_on.iter().map(|id| {
+        let gone = || Gone { id: id.clone(), is_reused: is_reused(id), is_required };
+        views
+            .next_if(|it| it.id == *id)
+            .map_or_else(|| Known::Forgotten(gone(), job.added_at), classify)
     });
     known.collect()
 }
@@ -179,20 +183,18 @@ async fn complete(
             let is_removed = job.is_none();
             Ok((DependencyView { result: job.and_then(|it| it.result), ..view }, is_removed))
         }
-        Known::Forgotten(id, added_at, is_reused) => {
+        Known::Forgotten(mut gone, added_at) => {
             // A later job may have reused the id.
-            let job = match archived(&id).await {
-                Some(job) if job.added_at <= added_at => job,
-                later => {
-                    let is_reused = is_reused || later.is_some_and(|it| call.sees(Some(&it.queue)));
-                    return Err(Gone { id, is_reused });
-                }
+            let mut found = archived(&gone.id).await;
+            let Some(job) = found.take_if(|job| job.added_at <= added_at) else {
+                gone.is_reused |= found.is_some_and(|later| call.sees(Some(&later.queue)));
+                return Err(gone);
             };
             let (state, result) = match job.dead_letter_of {
                 Some(_) => (JobState::Failed, None),
                 None => (job.state, job.result),
             };
-            Ok((DependencyView { id, state, queue: Some(job.queue), result }, false))
+            Ok((DependencyView { id: gone.id, state, queue: Some(job.queue), result }, false))
         }
     }
 }

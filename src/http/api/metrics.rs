@@ -318,6 +318,7 @@ impl PendingJobAges {
 }
 
 fn register_troubles(registry: &mut Registry, troubles: &[Problem]) {
+    const FULL_IN_SECONDS_MAX: u64 = 6 * 3600;
     let gauges = Family::<Labels<1>, Gauge>::default();
     for &code in ProblemCode::ALL {
         let count = troubles.iter().filter(|trouble| trouble.code == code).count();
@@ -326,6 +327,17 @@ fn register_troubles(registry: &mut Registry, troubles: &[Problem]) {
     }
     let help = "Troubles that this node knows, by code; GET /status describes them";
     registry.register("troubles", help, gauges);
+    let gauges = Family::<Labels<1>, Gauge>::default();
+    for code in [ProblemCode::MemoryFilling, ProblemCode::DiskFilling] {
+        let time = troubles.iter().filter(|it| it.code == code).find_map(|it| it.full_in);
+        let seconds = time.map_or(FULL_IN_SECONDS_MAX, |it| it.as_secs().min(FULL_IN_SECONDS_MAX));
+        gauges
+            .get_or_create_owned(&[("code", code.as_str().to_owned())])
+            .set(seconds.cast_signed());
+    }
+    let help =
+        "Time until a filling memory or disk makes the cluster refuse new jobs, at most six hours";
+    registry.register("full_in_seconds", help, gauges);
 }
 
 /// Registers the time that the access tokens in use and the certificate for browsers have left.

@@ -65,6 +65,7 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
             .then(|| errors.map(|it| (it.error.name.clone(), saved_error(&it))).collect()),
         order: workflow.then(|| order().map(|(kind, name)| (kind, name.clone())).collect()),
         optional: workflow.then(|| optional().map(|(kind, name)| (kind, name.clone())).collect()),
+        started: saved.started().filter(|name| workflow && is_wanted(name)).cloned().collect(),
         restarts: workflow.then(|| saved.restarts()),
         step_attempts: workflow.then_some(saved.step_attempts),
         read_only: saved.is_read_only,

@@ -190,6 +190,17 @@ impl Counts {
         self.queues.get(&job.attributes.queue).is_some_and(|queue| !queue.unfinished.contains(job))
     }
 
+    /// The newest unfinished jobs of a queue: up to `count` that are pending, and as many others.
+    pub(crate) fn newest_unfinished(
+        &self,
+        queue: &QueueName,
+        count: usize,
+    ) -> impl Iterator<Item = JobNumber> {
+        let parts =
+            self.queues.get(queue).map(|it| [&it.unfinished.pending, &it.unfinished.others]);
+        parts.into_iter().flatten().flat_map(move |it| it.descending().take(count)).map(JobNumber)
+    }
+
     /// Returns the counts of a queue by state, all 0 if the queue has no jobs.
     pub(crate) fn of(&self, queue: &QueueName) -> StateCounts {
         self.queues.get(queue).map_or_else(StateCounts::default, |queue| queue.by_state)

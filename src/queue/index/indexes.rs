@@ -6,7 +6,7 @@ use imbl::OrdMap;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::{
-    Claim, JobId, JobNumber, QueueName, QueueRecord, RequestId, RetainedResult, Schedule,
+    Claim, JobId, JobNumber, JobState, QueueName, QueueRecord, RequestId, RetainedResult, Schedule,
     ScheduleName, State, Token, TokenName, TokenRecord, WallMs, WorkerId,
     index::{
         by_number::JobMap,
@@ -72,6 +72,8 @@ pub(crate) struct Indexes {
     claims: KeyedJobSet<(ClaimRequestHash, u64)>,
     /// The size of all jobs, child sets, kept results, queues, workers, operations, merged adds, times of shares, schedules and access tokens.
     pub(crate) size: StateFootprint,
+    /// The part of `size` that a shortage can evict, unless other jobs need it. See [`evictable`] for stored payloads.
+    pub(crate) evictable: StateFootprint,
     /// The length of all stored payloads, bytes.
     pub(crate) stored_bytes: u64,
     /// The number of unfinished jobs that have had no attempt.
@@ -98,6 +100,16 @@ impl PreviousIndexedFields {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct ClaimRequestHash(u64);
 
+/// What evicting a job with this state and size frees. A disk holds a snapshot three times and a stored payload twice, so the
+/// payload counts as two thirds of its length in the snapshot.
+fn evictable(state: JobState, size: StateFootprint, job: &Job) -> StateFootprint {
+    if !state.is_terminal() || state == JobState::Failed {
+        return StateFootprint::default();
+    }
+    let stored = usize::try_from(job.stored_bytes()).unwrap_or(0);
+    StateFootprint { snapshot: size.snapshot + stored * 2 / 3, ..size }
+}
+
 impl Indexes {
     /// Builds the indexes of a state.
     pub(crate) fn of(state: &State) -> Self {
@@ -115,6 +127,7 @@ impl Indexes {
             indexes.places.insert_tombstone(&tombstone.id, number);
         }
         indexes.size += state.remains.values().map(RetainedResult::weigh).sum();
+        indexes.evictable += state.remains.values().map(RetainedResult::weigh).sum();
         indexes.size += state.lost_dependencies.keys().map(lost_dependency).sum();
         indexes.size += state.schedules.values().map(Schedule::weigh).sum();
         indexes.size += state.access.tokens().map(TokenRecord::weigh).sum();
@@ -197,7 +210,7 @@ impl Indexes {
     pub(crate) fn add(&mut self, job: &Job, queue: Option<&QueueRecord>) {
         let purge = queue.and_then(|queue| queue.purge_of(job.number));
         let purge = purge.filter(|_| !job.state().is_terminal());
-        self.size += job.weigh();
+        self.add_size(job);
         self.stored_bytes += job.stored_bytes();
         self.places.insert_job(&job.id, job.number);
         self.counts.add(job, purge);
@@ -225,9 +238,23 @@ impl Indexes {
         }
     }
 
+    /// Counts the size of a job.
+    pub(crate) fn add_size(&mut self, job: &Job) {
+        let size = job.weigh();
+        self.size += size;
+        self.evictable += evictable(job.state(), size, job);
+    }
+
+    /// Undoes [`Indexes::add_size`].
+    pub(crate) fn remove_size(&mut self, job: &Job) {
+        let size = job.weigh();
+        self.size -= size;
+        self.evictable -= evictable(job.state(), size, job);
+    }
+
     /// Removes a finished job that leaves the state.
     pub(crate) fn remove(&mut self, job: &Job) {
-        self.size -= job.weigh();
+        self.remove_size(job);
         self.stored_bytes -= job.stored_bytes();
         self.places.remove_job(&job.id, job.number);
         self.counts.remove(job);
@@ -243,7 +270,7 @@ impl Indexes {
     /// Removes a job before its attributes change; [`Indexes::put_in`] must follow. No worker holds the job and no
     /// purge covers it. Its id and dependencies stay indexed.
     pub(crate) fn take_out(&mut self, job: &Job) {
-        self.size -= job.weigh();
+        self.remove_size(job);
         self.stored_bytes -= job.stored_bytes();
         self.counts.remove(job);
         self.timers.leave(job);
@@ -260,7 +287,7 @@ impl Indexes {
 
     /// Adds a job again after its attributes have changed.
     pub(crate) fn put_in(&mut self, job: &Job) {
-        self.size += job.weigh();
+        self.add_size(job);
         self.stored_bytes += job.stored_bytes();
         self.counts.add(job, None);
         self.timers.enter(job);
@@ -291,7 +318,8 @@ impl Indexes {
     /// Updates the indexes after a change of a job. Indexes whose keys didn't change aren't touched.
     pub(crate) fn follow(&mut self, before: &PreviousIndexedFields, job: &Job) {
         self.size -= before.size;
-        self.size += job.weigh();
+        self.evictable -= evictable(before.phase.state(), before.size, job);
+        self.add_size(job);
         self.counts.follow(before.phase.state(), job);
         self.untried =
             self.untried + usize::from(job.is_untried()) - usize::from(before.is_untried);

@@ -86,6 +86,7 @@ impl State {
         marks.is_moved_out |= moves && marks.dead_letter_of.is_some();
         let restarts = marks.is_moved_out && !job.state().is_terminal();
         let ends_backoff = restarts && change.delay.is_none() && job.state() == JobState::Scheduled;
+        let version = self.version;
         self.apply_change(
             number,
             change,
@@ -94,7 +95,7 @@ impl State {
             |job| {
                 job.add_edit(edit);
                 if restarts {
-                    job.reset_attempts();
+                    job.reset_attempts(version);
                 }
             },
         );

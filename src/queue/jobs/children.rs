@@ -120,7 +120,19 @@ impl State {
         let is_waiting =
             job.current_wait().is_some_and(|it| it.name == name) && self.purged_as(job).is_none();
         let is_batch = self.is_batch(id.parent);
-        if is_signalled != wait.signal.is_some() {
+        // The children's places are free for the items that a full queue has refused.
+        let can_continue = set.counts.unfinished == 0
+            && set.counts.added < set.counts.total
+            && job.state() == JobState::Scheduled
+            && job.current_wait().is_none()
+            && job
+                .attempts
+                .last()
+                .and_then(|it| it.ended.as_ref())
+                .is_some_and(|it| it.how == AttemptEnd::Released);
+        if can_continue && self.version >= Version::NINTH && self.purged_as(job).is_none() {
+            self.deliver(id.parent, true, changes, |_| {});
+        } else if is_signalled != wait.signal.is_some() {
             self.deliver(id.parent, is_signalled && is_waiting && !is_batch, changes, |saved| {
                 let position = saved.enter_wait(&name);
                 saved.waits[position].signal = is_signalled.then_some(0);

@@ -15,6 +15,9 @@ use crate::{
     state::FoundJobOrTombstone,
 };
 
+/// How many ended dependencies one step searches for a completed one.
+const ENDED_SEARCHED: usize = 64;
+
 impl Job {
     /// Whether this job existed when `other` was added, or came with it.
     pub(crate) fn was_there_for(&self, other: &Self) -> bool {
@@ -257,7 +260,25 @@ impl State {
 
     /// Updates one job that waits for a dependency that has ended. `false` if there is none.
     pub(crate) fn settle_dependent(&mut self, changes: &mut Vec<Change>) -> bool {
-        let Some((dependency, number)) = self.indexes.dependents.next() else { return false };
+        self.settle(self.indexes.dependents.next(), changes)
+    }
+
+    /// The same while children are being cancelled, which only the callbacks of unsuccessful jobs must wait for.
+    pub(crate) fn settle_beside_cancel(&mut self, changes: &mut Vec<Change>) -> bool {
+        if self.version < Version::NINTH || self.indexes.children.cancelling.is_empty() {
+            return false;
+        }
+        let waiters = &self.indexes.dependents.blocked;
+        let mut ended = waiters.ended.iter().take(ENDED_SEARCHED);
+        let found = ended.find(|id| self.state_of_dependency(id) == Some(JobState::Completed));
+        self.settle(
+            found.and_then(|id| Some((id.clone(), waiters.first_waiting_for(id)?))),
+            changes,
+        )
+    }
+
+    fn settle(&mut self, next: Option<(JobId, JobNumber)>, changes: &mut Vec<Change>) -> bool {
+        let Some((dependency, number)) = next else { return false };
         if self.clear(number, changes) {
             return true; // A purged job no longer waits for anything.
         }

@@ -9,9 +9,10 @@ use thin_vec::ThinVec;
 
 use crate::{
     ATTEMPTS_UNLIMITED, AddedJob, CallEffect, Change, Command, CommandReply, ConditionState,
-    Conditions, Delay, JobId, JobMarks, JobState, LEASE_MS_DEFAULT, LEASE_MS_MAX, LEASE_MS_MIN,
-    MAX_ATTEMPTS_DEFAULT, MAX_ATTEMPTS_MAX, NEEDS_A_QUEUE_MAX, Needs, NewJob, OnDuplicate,
-    PRIORITY_MAX, QueueName, QueueRestriction, Rejection, State, TAGS_MAX, Transition, Version,
+    Conditions, Delay, JobId, JobMarks, JobNumber, JobState, LEASE_MS_DEFAULT, LEASE_MS_MAX,
+    LEASE_MS_MIN, MAX_ATTEMPTS_DEFAULT, MAX_ATTEMPTS_MAX, NEEDS_A_QUEUE_MAX, Needs, NewJob,
+    OnDuplicate, PRIORITY_MAX, QueueName, QueueRestriction, Rejection, State, TAGS_MAX, Transition,
+    Version,
     index::id_index,
     jobs::dependency::{self, InitialDependencyStatus},
     model::{
@@ -118,6 +119,26 @@ impl State {
             priority: new.priority,
             once: CallEffect::Duplicate,
         }
+    }
+
+    /// Checks that the follow-up jobs of a job don't enlarge a queue that is far above its limits.
+    pub(super) fn check_follow_ups(
+        &self,
+        number: JobNumber,
+        checked: &ValidatedJobs,
+    ) -> Result<(), Rejection> {
+        if self.version < Version::NINTH || self.indexes.bounds.on_adds.is_empty() {
+            return Ok(());
+        }
+        let job = self.job_numbered(number);
+        for (queue, (jobs, bytes)) in checked.new_by_queue(&BTreeMap::new()) {
+            // A child's place is only lent to its family.
+            let takes_place = jobs == 1 && bytes <= job.size() && *queue == job.attributes.queue;
+            if !takes_place || self.set_of_child(number).is_some() {
+                self.room(queue).check_follow_ups()?;
+            }
+        }
+        Ok(())
     }
 
     /// Checks that each queue has capacity for all of its new jobs. A merged add needs capacity only for the bytes in

@@ -84,6 +84,7 @@ impl State {
     /// Adds a result to the state.
     pub(crate) fn enter_remains(&mut self, tombstone: TombstoneNumber, remains: RetainedResult) {
         self.indexes.size += remains.weigh();
+        self.indexes.evictable += remains.weigh();
         self.remains.insert(tombstone, remains);
     }
 
@@ -109,6 +110,7 @@ impl State {
     pub(crate) fn remove_result(&mut self, tombstone: TombstoneNumber) {
         if let Some(removed) = self.remains.remove(&tombstone) {
             self.indexes.size -= removed.weigh();
+            self.indexes.evictable -= removed.weigh();
         }
     }
 }

@@ -127,6 +127,7 @@ impl State {
     #[cold]
     fn continue_work(&mut self, changes: &mut Vec<Change>) -> bool {
         self.end_session(changes)
+            || self.settle_beside_cancel(changes)
             || self.cancel_next_child(changes)
             || self.settle_dependent(changes)
             || self.clear_next(changes)

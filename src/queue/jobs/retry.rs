@@ -184,8 +184,9 @@ impl State {
             Phase::Blocked(run_at.map(WakeTime::Wall))
         };
         let too_old_at = self.too_old_at(self.queues.get(&job.attributes.queue), Delay::None);
+        let version = self.version;
         self.transition(number, changes, |job| {
-            job.reset_attempts();
+            job.reset_attempts(version);
             job.expire_at(too_old_at);
             job.phase = phase;
             if let Some(relations) = job.relations_mut() {

@@ -26,7 +26,8 @@ impl State {
         };
         let mut first = u64::MAX;
         for name in names {
-            let place = job.workflow().error(name).map(|it| it.sequence).or_else(|| of_set(name));
+            let error = job.workflow().failures().find(|it| it.name == *name);
+            let place = error.map(|it| it.sequence).or_else(|| of_set(name));
             first = first.min(place.ok_or_else(|| not_failed(name))?);
         }
         Ok((number, first))

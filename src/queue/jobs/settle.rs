@@ -118,6 +118,7 @@ impl State {
             NewOrRepeatedCall::Repeated(reply) => return Ok(reply),
         };
         let checked = self.check(complete.then, conditions, modes)?;
+        self.check_follow_ups(number, &checked)?;
         let ended = AttemptOutcome::plainly(AttemptEnd::Completed, self.wall);
         let (phase, mut has_saved) = (self.ending(EndState::Completed), false);
         self.transition(number, changes, |job| {
@@ -131,7 +132,6 @@ impl State {
         if has_saved {
             self.drop_values(number);
         }
-        // The queue's limits don't apply to `then` (docs/queues.md), because a worker must always be able to complete its job.
         let then = self.enqueue(checked, modes, &BTreeSet::new(), changes);
         if !then.is_empty() {
             let token = complete.holding.token;
@@ -212,6 +212,7 @@ impl State {
             }
         };
         let mut has_paused = false;
+        let version = self.version;
         self.transition(number, changes, |job| {
             has_paused = job.last_attempt_has(AttemptFlags::PAUSED_SHARE);
             if matches!(fate, RetryDecision::Resumes)
@@ -225,7 +226,7 @@ impl State {
             job.end_attempt(ended);
             job.phase = phase;
             if matches!(fate, RetryDecision::Moves(_)) {
-                job.reset_attempts();
+                job.reset_attempts(version);
             }
         });
         if has_paused {

@@ -152,7 +152,7 @@ impl State {
         let mut names: BTreeSet<_> = names.iter().collect();
         let workflow = self.job_mut(number).saved_mut().and_then(|saved| saved.workflow.as_mut());
         for error in workflow.into_iter().flat_map(|it| &mut Arc::make_mut(it).errors) {
-            error.unhandled_in = names.remove(&error.name).then_some(token);
+            error.unhandled_in = (error.attempt > 0 && names.remove(&error.name)).then_some(token);
         }
         self.edit_sets(number, |set| {
             set.unhandled_in = (set.is_read && names.contains(&set.name)).then_some(token);

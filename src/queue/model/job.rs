@@ -478,7 +478,7 @@ impl Job {
 
     /// Resets the job for a retry. Saved values and handled errors stay. So do earlier replies, because their calls may be
     /// repeated.
-    pub(crate) fn reset_attempts(&mut self) {
+    pub(crate) fn reset_attempts(&mut self, version: Version) {
         self.attempts_used = 0;
         self.attempts_lost = 0;
         self.unflag_last_attempt(AttemptFlags::UNSAVED);
@@ -486,7 +486,7 @@ impl Job {
         if let Some(saved) = self.saved_mut() {
             (saved.free_attempts, saved.waiting) = (0, None);
             if saved.workflow().errors.iter().any(|error| !error.outlasts_retry(last)) {
-                saved.edit_workflow(|it| it.errors.retain(|error| error.outlasts_retry(last)));
+                saved.edit_workflow(|it| it.forget_errors(last, version));
             }
         }
         let saved = self.saved().filter(|saved| !saved.is_empty()).cloned();

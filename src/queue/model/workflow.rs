@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{ClockMs, JobId, LeaseRef, SavedState, StepName, Token, Wait, WallMs};
+use crate::{ClockMs, JobId, LeaseRef, SavedState, StepName, Token, Version, Wait, WallMs};
 
 /// The most unread messages of a job.
 pub const MESSAGES_MAX: usize = 1000;
@@ -111,7 +111,7 @@ pub struct StepError {
     pub kind: Arc<str>,
     /// The error's message.
     pub message: Arc<str>,
-    /// The number of the step's attempt, from 1.
+    /// The number of the step's attempt, from 1. After a retry of the job, 0 only records that the step has started.
     pub attempt: u32,
     /// When the error was saved.
     pub at: WallMs,
@@ -163,6 +163,22 @@ impl WorkflowBytes {
 }
 
 impl WorkflowState {
+    /// Forgets the errors that don't outlast a retry. A step between its attempts is still on the job's path, so its name stays.
+    pub(crate) fn forget_errors(&mut self, last: Option<Token>, version: Version) {
+        self.errors.retain_mut(|error| {
+            let stays_started = error.retry_at.is_some() && version >= Version::NINTH;
+            if stays_started {
+                (error.attempt, error.retry_at) = (0, Some(ClockMs::default()));
+            }
+            stays_started || error.outlasts_retry(last)
+        });
+    }
+
+    /// The errors that no retry has forgotten.
+    pub(crate) fn failures(&self) -> impl Iterator<Item = &StepError> {
+        self.errors.iter().filter(|error| error.attempt > 0)
+    }
+
     pub(crate) fn error(&self, name: &StepName) -> Option<&StepError> {
         self.errors.iter().find(|error| error.name == *name)
     }

@@ -69,6 +69,11 @@ pub(crate) struct RateWindow {
 
 const WINDOW_MS: u64 = 1_000;
 
+/// The most jobs of one page of children, or of one list of follow-up jobs.
+const EXTRA_JOBS: u64 = 1000;
+/// The most bytes of such a page or list.
+const EXTRA_BYTES: u64 = 4 << 20;
+
 /// The capacity that a queue has for new jobs.
 pub(crate) struct QueueHeadroom<'state> {
     queue: &'state QueueName,
@@ -76,6 +81,8 @@ pub(crate) struct QueueHeadroom<'state> {
     settings: Option<&'state QueueSettings>,
     unfinished: u64,
     bytes: u64,
+    /// The jobs and bytes that may exceed the limits.
+    extra: (u64, u64),
 }
 
 impl QueueRecord {
@@ -150,6 +157,22 @@ impl QueueRecord {
 }
 
 impl QueueHeadroom<'_> {
+    /// Adds room for this many levels of children. Each level gets the limits once more, up to the size of a page.
+    pub(crate) fn with_levels(mut self, levels: u64) -> Self {
+        let Some(settings) = self.settings else { return self };
+        let extra = |limit: Option<u64>, most: u64| limit.unwrap_or(0).min(most) * levels;
+        self.extra = (extra(settings.max_jobs, EXTRA_JOBS), extra(settings.max_bytes, EXTRA_BYTES));
+        self
+    }
+
+    /// Checks that the queue still takes follow-up jobs. It has room for two of them for each job that its limits allow.
+    pub(crate) fn check_follow_ups(mut self) -> Result<(), Rejection> {
+        let Some(settings) = self.settings else { return Ok(()) };
+        let extra = |limit: Option<u64>, more: u64| limit.unwrap_or(0).saturating_add(more);
+        self.extra = (extra(settings.max_jobs, EXTRA_JOBS), extra(settings.max_bytes, EXTRA_BYTES));
+        self.take(0)
+    }
+
     /// Reserves capacity for one job. Returns [`Rejection::Full`] and takes nothing if there isn't enough.
     pub(crate) fn take(&mut self, bytes: u64) -> Result<(), Rejection> {
         self.take_all(1, bytes)
@@ -160,7 +183,9 @@ impl QueueHeadroom<'_> {
         let Some(settings) = self.settings else { return Ok(()) };
         let unfinished = self.unfinished.saturating_add(jobs);
         let queue = self.queue;
-        if let Some(limit) = settings.max_jobs.filter(|limit| unfinished > *limit) {
+        if let Some(limit) =
+            settings.max_jobs.filter(|it| unfinished > it.saturating_add(self.extra.0))
+        {
             return Err(full(format!("queue {queue} may have {limit} unfinished jobs")));
         }
         self.take_bytes(bytes)?;
@@ -172,7 +197,7 @@ impl QueueHeadroom<'_> {
     pub(crate) fn take_bytes(&mut self, bytes: u64) -> Result<(), Rejection> {
         let (bytes, queue) = (self.bytes.saturating_add(bytes), self.queue);
         let limit = self.settings.and_then(|settings| settings.max_bytes);
-        if let Some(limit) = limit.filter(|limit| bytes > *limit) {
+        if let Some(limit) = limit.filter(|it| bytes > it.saturating_add(self.extra.1)) {
             let what = "payload bytes of unfinished jobs";
             return Err(full(format!("queue {queue} may have {limit} {what}")));
         }
@@ -355,7 +380,8 @@ impl State {
 
     /// The capacity that a queue has for new jobs.
     pub(crate) fn room<'state>(&'state self, queue: &'state QueueName) -> QueueHeadroom<'state> {
-        let mut room = QueueHeadroom { queue, settings: None, unfinished: 0, bytes: 0 };
+        let mut room =
+            QueueHeadroom { queue, settings: None, unfinished: 0, bytes: 0, extra: (0, 0) };
         if self.indexes.bounds.on_adds.contains(queue) {
             room.settings = self.queues.get(queue).map(|record| &record.settings);
             room.unfinished = self.indexes.counts.of(queue).unfinished();

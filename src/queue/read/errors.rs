@@ -20,6 +20,10 @@ pub struct ErrorGroup {
     pub id: u64,
     /// The common error text, with `#` in place of each word that contains a digit.
     pub pattern: String,
+    /// The words with digits, in order; `None` for those that differ between the jobs.
+    numbers: Vec<Option<String>>,
+    /// Whether all jobs have the same error.
+    is_uniform: bool,
     /// The number of jobs.
     pub count: u64,
     /// The number of jobs in each queue.
@@ -51,6 +55,11 @@ pub struct ErrorsPage {
 /// Returns an error text with `#` in place of each word that contains a digit. Leaves out escape sequences: their
 /// digits would become part of the next word.
 fn pattern_of(error: &str) -> String {
+    masked(error, |_| false)
+}
+
+/// The same, but keeps the words with digits that `keeps` accepts.
+fn masked(error: &str, mut keeps: impl FnMut(&str) -> bool) -> String {
     let is_in_word = |letter: char| letter.is_alphanumeric() || matches!(letter, '_' | '-');
     let mut pattern = String::with_capacity(error.len().min(CHARACTERS_MAX));
     let mut word = String::new();
@@ -60,7 +69,7 @@ fn pattern_of(error: &str) -> String {
             continue;
         }
         let has_digit = word.chars().any(|letter| letter.is_ascii_digit());
-        pattern.push_str(if has_digit { "#" } else { &word });
+        pattern.push_str(if has_digit && !keeps(&word) { "#" } else { &word });
         word.clear();
         pattern.push(letter);
     }
@@ -96,8 +105,29 @@ pub(crate) fn group_of(error: &str) -> u64 {
 }
 
 impl ErrorGroup {
+    /// A text that is true of every job: their error, with `#` in place of each word that differs.
+    pub fn label(&self) -> String {
+        if self.is_uniform {
+            return self.error.to_string();
+        }
+        let mut numbers = self.numbers.iter();
+        let keeps = |word: &str| numbers.next().is_some_and(|it| it.as_deref() == Some(word));
+        let is_cut = without_escapes(&self.error).nth(CHARACTERS_MAX).is_some();
+        masked(&self.error, keeps) + if is_cut { "…" } else { "" }
+    }
+
+    /// Notes the error of further jobs, with their words with digits.
+    fn compare(&mut self, error: &str, numbers: &[Option<String>]) {
+        self.is_uniform &= *self.error == *error;
+        for (at, own) in self.numbers.iter_mut().enumerate() {
+            own.take_if(|own| numbers.get(at).and_then(Option::as_ref) != Some(own));
+        }
+    }
+
     /// Adds the jobs of another part of the same group.
     pub fn join(&mut self, other: Self) {
+        self.compare(&other.error, &other.numbers);
+        self.is_uniform &= other.is_uniform;
         self.count += other.count;
         for (queue, count) in other.queues {
             *self.queues.entry(queue).or_default() += count;
@@ -120,12 +150,18 @@ impl State {
         let next = self.look_through(filter, after, usize::MAX, |job| {
             let Phase::Ended(ending) = job.phase else { return };
             let Some(error) = failure_of(job) else { return };
-            let pattern = pattern_of(&error);
+            let mut numbers = Vec::new();
+            let pattern = masked(&error, |word| {
+                numbers.push(Some(word.to_owned()));
+                false
+            });
             let id = xxh3_64(pattern.as_bytes());
             let at = ending.at;
             let group = groups.entry(id).or_insert_with(|| ErrorGroup {
                 id,
                 pattern,
+                numbers: numbers.clone(),
+                is_uniform: true,
                 count: 0,
                 queues: BTreeMap::new(),
                 work_types: BTreeMap::new(),
@@ -134,6 +170,7 @@ impl State {
                 job: job.id.clone(),
                 error: Arc::clone(&error),
             });
+            group.compare(&error, &numbers);
             group.count += 1;
             *group.queues.entry(job.attributes.queue.clone()).or_default() += 1;
             *group.work_types.entry(job.attributes.work_type.clone()).or_default() += 1;

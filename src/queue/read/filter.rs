@@ -6,14 +6,15 @@ use std::{
     sync::Arc,
 };
 
-use memchr::memchr2_iter;
-
 use crate::{
     AttemptEnd, JobId, JobNumber, JobState, PayloadBytes, QueueName, Rev, ShareName, State,
     StoredPayload, WallMs, WorkType, WorkerId,
     index::{bit_set::SparseBitSet, counts::StateCounts},
     model::job::{Job, Phase},
-    read::errors,
+    read::{
+        errors,
+        search::{contains, payload_contains},
+    },
     state::FoundJobOrTombstone,
 };
 
@@ -101,8 +102,8 @@ impl State {
                 let has_text = match (&filter.text, &job.payload) {
                     (None, _) => true,
                     (Some(text), PayloadBytes::Here(payload)) => {
-                        bytes += search_cost(payload.len(), text);
-                        contains(payload, text)
+                        bytes += search_cost(payload.len(), text, payload.contains(&b'\\'));
+                        payload_contains(payload, text)
                     }
                     (Some(_), PayloadBytes::Stored(stored)) => {
                         match (filter.searched.get(&stored.rev), next.or(after)) {
@@ -138,7 +139,7 @@ impl State {
             if let PayloadBytes::Stored(stored) = job.payload
                 && filter.matches_attributes(job, self)
             {
-                bytes += search_cost(stored.len as usize, text);
+                bytes += search_cost(stored.len as usize, text, false);
                 found.push(stored);
             }
         }
@@ -172,7 +173,7 @@ impl State {
         let has_failed =
             job.attempts_used > 0 && end.is_some_and(|it| it.how != AttemptEnd::Released);
         RETRYING_STATES.contains(&self.state_now(job))
-            && (has_failed || job.workflow().errors.iter().any(|error| error.retry_at.is_some()))
+            && (has_failed || job.workflow().failures().any(|error| error.retry_at.is_some()))
     }
 
     /// The counts of the jobs that match all of the filter except its states; `None` if they require a search.
@@ -265,7 +266,7 @@ impl Filter {
 
     /// Whether a payload contains the filter's text.
     pub fn is_in(&self, payload: &[u8]) -> bool {
-        self.text.as_ref().is_none_or(|text| contains(payload, text))
+        self.text.as_ref().is_none_or(|text| payload_contains(payload, text))
     }
 
     /// Whether a job matches all of the filter except the ids and the text.
@@ -319,50 +320,7 @@ impl Filter {
 }
 
 /// The cost of searching a payload of this length, compared to ASCII text, bytes.
-fn search_cost(payload_bytes: usize, text: &str) -> usize {
-    payload_bytes * if text.is_ascii() { 1 } else { 8 }
-}
-
-/// Whether a text contains another, ignoring case. ` u00e4` and `ä` are equal.
-fn contains(text: &[u8], part: &str) -> bool {
-    if !part.is_ascii() {
-        let text = unescaped(&String::from_utf8_lossy(text)).to_lowercase();
-        return text.contains(&part.to_lowercase());
-    }
-    let part = part.as_bytes();
-    let Some((first, rest)) = part.split_first() else { return true };
-    memchr2_iter(first.to_ascii_lowercase(), first.to_ascii_uppercase(), text)
-        .map(|index| &text[index + 1..])
-        .any(|after| after.get(..rest.len()).is_some_and(|after| after.eq_ignore_ascii_case(rest)))
-}
-
-/// Decodes JSON escapes such as ` u00e4`, because many programs write all characters outside ASCII like this.
-fn unescaped(text: &str) -> String {
-    let mut parts = text.split("\\u");
-    let mut units: Vec<u16> = parts.next().unwrap_or_default().encode_utf16().collect();
-    for part in parts {
-        let unit = part.get(..4).and_then(|digits| u16::from_str_radix(digits, 16).ok());
-        units.extend(unit);
-        units.extend(part.get(unit.map_or(0, |_| 4)..).unwrap_or_default().encode_utf16());
-    }
-    String::from_utf16_lossy(&units)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn text_is_found_anywhere_ignoring_case_and_escapes() {
-        for part in ["", "Time", "timeout", "OUT", "s", "Timeouts"] {
-            assert!(contains(b"Timeouts", part), "{part}");
-        }
-        for part in ["Timeoutss", "tt", "x"] {
-            assert!(!contains(b"Timeouts", part), "{part}");
-        }
-        assert!(contains("Gr\u{f6}\u{df}e".as_bytes(), "\u{d6}\u{df}"));
-        assert!(contains(br#"{"a":"\u00c4rger \ud83d\ude00 x"}"#, "\u{e4}rger \u{1f600} X"));
-        assert!(!contains(br#"{"a":"\u00c4\u"}"#, "\u{f6}"));
-        assert!(contains(b"aab", "ab"), "found after a partial match");
-    }
+fn search_cost(payload_bytes: usize, text: &str, has_escapes: bool) -> usize {
+    payload_bytes
+        * if text.is_ascii() && !has_escapes && !text.contains(['=', ':']) { 1 } else { 8 }
 }

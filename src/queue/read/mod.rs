@@ -8,5 +8,6 @@ pub(crate) mod filter;
 pub(crate) mod pins;
 pub(crate) mod query;
 pub(crate) mod saved;
+mod search;
 pub(crate) mod weight;
 pub(crate) mod why;

@@ -11,8 +11,8 @@ use bytes::Bytes;
 
 use crate::{
     AttemptEnd, ClockMs, ConditionState, Conditions, Edit, Filter, GroupName, Job, JobId,
-    JobNumber, JobState, Notes, Payload, Placement, QueueName, QueueRecord, QueueSettings,
-    RetryPolicy, ShareLimits, State, Tags, Token, WallMs, WorkType, WorkerId,
+    JobNumber, JobState, Notes, OnDependencyFailure, Payload, Placement, QueueName, QueueRecord,
+    QueueSettings, RetryPolicy, ShareLimits, State, Tags, Token, WallMs, WorkType, WorkerId,
     index::counts::StateCounts,
     jobs::dispatch::TAG_BYTES_MAX,
     model::{
@@ -470,6 +470,15 @@ impl State {
     pub fn dependency_count(&self, id: &JobId) -> usize {
         let Some(FoundJobOrTombstone::Job(job)) = self.find(id) else { return 0 };
         job.relations().map_or(0, |relations| relations.depends_on.len())
+    }
+
+    /// Whether a job runs by itself only if all of its dependencies have completed.
+    pub fn needs_all_dependencies(&self, id: &JobId) -> bool {
+        let Some(FoundJobOrTombstone::Job(job)) = self.find(id) else { return false };
+        job.some_of_dependencies().is_none()
+            && job
+                .relations()
+                .is_some_and(|it| it.on_dependency_failure == OnDependencyFailure::Fail)
     }
 
     /// Returns the outline of a job. `None` if the id is unknown, or no longer known.

@@ -144,11 +144,16 @@ impl SavedView {
 
     /// The last error of each step without a value, oldest first.
     pub fn errors(&self) -> impl Iterator<Item = StepErrorView<'_>> {
-        self.workflow().errors.iter().map(|error| StepErrorView {
+        self.workflow().failures().map(|error| StepErrorView {
             error,
             retry_in_ms: error.retry_in_ms(self.now.0),
             reruns: !error.outlasts_retry(self.last_token),
         })
+    }
+
+    /// The steps that were between their attempts when the job was retried, and haven't ended an attempt since.
+    pub fn started(&self) -> impl Iterator<Item = &StepName> {
+        self.workflow().errors.iter().filter(|it| it.attempt == 0).map(|it| &it.name)
     }
 
     /// The values and final errors of steps, and the waits that were read, in the order in which the job got them.

@@ -161,6 +161,18 @@ impl State {
         self.size_of_records().snapshot as u64
     }
 
+    /// What evicting all finished jobs and their results would free, without the failed ones, which stay: of
+    /// [`State::weight`], and of [`State::snapshot_bytes`] with two thirds of the stored payloads. Costs O(1).
+    pub fn evictable_bytes(&self) -> (u64, u64) {
+        (self.indexes.evictable.memory as u64, self.indexes.evictable.snapshot as u64)
+    }
+
+    /// The numbers of unfinished jobs, of failed jobs, and of all jobs that were ever added.
+    pub fn backlog(&self) -> (u64, u64, u64) {
+        let counts = &self.indexes.counts.by_state;
+        (counts.unfinished(), counts.of(crate::JobState::Failed), self.next_job.0)
+    }
+
     /// By how much [`State::weight`] grows if every job that has had no attempt fails in a shortage, bytes. Costs O(1).
     pub fn reserved_weight(&self) -> u64 {
         self.reserved().memory as u64

@@ -49,6 +49,7 @@ remedies!(ProblemCode {
     ProblemCode::LogFailed | ProblemCode::DiskSlow | ProblemCode::ArchiveOff => "the disk needs a repair";
     ProblemCode::Stalled | ProblemCode::LeadersLost => "the disk, the network or the machine needs a repair";
     ProblemCode::LogUnverified => "the disk must be checked, and the server restarted";
+    ProblemCode::DiskFilling => "the queue needs more workers, or the disk more space";
     ProblemCode::Overloaded => "the machine needs more CPU, or the producers a change";
     ProblemCode::ClockOff => "the machine's clock must be set";
     ProblemCode::DnsFailing => "the DNS server needs a repair";

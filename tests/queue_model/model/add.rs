@@ -114,7 +114,7 @@ impl Model {
     }
 
     /// The jobs of a list that repeat no earlier add, with their modes.
-    fn new_among<'list>(
+    pub(super) fn new_among<'list>(
         &self,
         jobs: &'list [NewJob],
         modes: &Modes,

@@ -193,7 +193,16 @@ impl Model {
             (has_outcome && job.purge.is_some(), "last child meets a purged parent"),
             (has_outcome && job.phase == JobState::Failed, "last child meets a failed parent"),
         ]);
-        if has_outcome != wait.has_outcome {
+        let (job, counts) = (&self.jobs[at], self.sets[set].counts());
+        let end = job.attempts.last().and_then(|it| it.end.as_ref());
+        if (counts.unfinished, job.phase, job.waiting_for()) == (0, JobState::Scheduled, None)
+            && counts.added < counts.total
+            && job.purge.is_none()
+            && end.is_some_and(|it| it.how == queue::AttemptEnd::Released)
+            && self.follows_9(Rule::IdleSetsWakeParents)
+        {
+            self.acknowledge(at, true);
+        } else if has_outcome != wait.has_outcome {
             self.store_wait(at, WaitItem { has_outcome, ..wait }, false);
             self.acknowledge(at, wakes);
         }

@@ -149,7 +149,8 @@ impl Model {
     fn move_dead_letter(&mut self, at: usize, target: QueueName) {
         let used = self.jobs[at].used;
         self.note_errors_at_retry(at);
-        self.jobs[at].begin_anew();
+        let keeps_started = self.follows_9(Rule::StartedStepsStay);
+        self.jobs[at].begin_anew(keeps_started);
         if self.ignores(Rule::LettersBeginAnew) {
             self.jobs[at].used = used;
         }

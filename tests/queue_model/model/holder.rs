@@ -159,6 +159,18 @@ impl Model {
             }
         };
         self.may_add(&complete.then, conditions, modes)?;
+        let new = self.new_among(&complete.then, modes);
+        for queue in new.iter().map(|it| &it.0.queue).collect::<BTreeSet<_>>() {
+            let sizes =
+                new.iter().filter(|it| it.0.queue == *queue).map(|it| it.0.payload.bytes.len());
+            let job = &self.jobs[at];
+            let takes_place = matches!(sizes.collect::<Vec<_>>()[..], [size] if size <= job.new.payload.bytes.len())
+                && *queue == job.new.queue
+                && self.set_above(job).is_none();
+            if self.version >= 9 && !takes_place {
+                self.raised_room(queue, (1, 0), |limit, page| 2 * limit + page)?;
+            }
+        }
         self.end_attempt(at, AttemptEnd::Completed, None);
         self.jobs[at].result.clone_from(&complete.result);
         self.finish(at, JobState::Completed);

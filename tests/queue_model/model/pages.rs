@@ -1,8 +1,8 @@
 //! The pages that add children to a set, or to a batch.
 
 use queue::{
-    AddChildren, CallEffect, CommandReply, Conditions, Delay, JobNumber, JobState, LeaseRef,
-    NewJob, QueueName, Rejection, Rev, RowView, SavedRefusal, SetId, SetOwner,
+    AddChildren, AttemptEnd, CallEffect, CommandReply, Conditions, Delay, JobNumber, JobState,
+    LeaseRef, NewJob, QueueName, Rejection, Rev, RowView, SavedRefusal, SetId, SetOwner, Token,
 };
 
 use super::{
@@ -62,6 +62,9 @@ impl Model {
         let without_set = |added| Ok(CommandReply::ChildrenAdded { once, total, added, digest });
         let parent = match &page.owner {
             SetOwner::Lease(token) => {
+                if let Some(set) = self.repeated_after_release(page, *token) {
+                    return Ok(self.sets[set].reply(once));
+                }
                 Some(self.held_now(&LeaseRef { job: page.parent.clone(), token: *token })?)
             }
             SetOwner::Batch(queue) => {
@@ -91,10 +94,11 @@ impl Model {
                 }
             }
         }
-        let children = self.new_children(page, set)?;
+        let children = self.new_children(page, parent, set)?;
         let at = self.begin_page(page, parent)?;
         let set = set.unwrap_or_else(|| self.create_set(page, at));
         self.encounter_if(self.set_above(&self.jobs[at]).is_some(), "page of a nested parent");
+        let was_idle = self.version >= 9 && self.sets[set].counts().unfinished == 0;
         for (job, conditions) in children {
             self.remove_outdated(&job.id);
             let at = self.add_one(&job, &conditions, &page.add.private);
@@ -111,7 +115,7 @@ impl Model {
             self.sets[set].rows.push(Row { child: Some(self.jobs[at].number), view });
             self.note_queue_of_child(at);
         }
-        if self.sets[set].rows.len() == page.offset as usize + page.add.jobs.len() {
+        if was_idle || self.sets[set].rows.len() == page.offset as usize + page.add.jobs.len() {
             self.sets[set].paged_at = self.clock;
         }
         self.settle_set(set);
@@ -125,9 +129,22 @@ impl Model {
         (set.counts().added < set.total).then(|| (ms.min(600_000), set.counts().unfinished > 0))
     }
 
+    /// The set that has all items of a page, if the page's attempt has released the parent.
+    fn repeated_after_release(&self, page: &AddChildren, token: Token) -> Option<usize> {
+        let job = &self.jobs[self.position_of(&page.parent)?];
+        let end = job.attempts.iter().find(|it| it.token == token.0)?.end.as_ref()?;
+        let set = self.set_named(job, &page.name)?;
+        let is_known = page.offset as usize + page.add.jobs.len() <= self.sets[set].rows.len();
+        let is_repeat = end.how == AttemptEnd::Released && is_known;
+        (is_repeat && self.follows_9(Rule::PagesRepeatAfterRelease)).then_some(set)
+    }
+
     /// The state of this batch, or `None` if its id is free.
     fn known_batch(&self, batch: &NewJob) -> Result<Option<JobState>, Rejection> {
         let id = &batch.id;
+        if self.taken(id).is_none() && self.follows_9(Rule::BatchIdsAreReused) {
+            return Ok(None);
+        }
         if let Some((_, state)) = self.known(id).filter(|(first, _)| first.tags == batch.tags) {
             return Ok(Some(state));
         }
@@ -176,6 +193,7 @@ impl Model {
     fn new_children(
         &mut self,
         page: &AddChildren,
+        parent: Option<usize>,
         set: Option<usize>,
     ) -> Result<Vec<(NewJob, Conditions)>, Rejection> {
         let counts = set.map(|set| self.sets[set].counts()).unwrap_or_default();
@@ -183,10 +201,24 @@ impl Model {
             if self.ignores(Rule::PagesSkipAddedItems) { 0 } else { counts.added - page.offset };
         let (mut jobs, mut conditions) = (Vec::<NewJob>::new(), Vec::new());
         let is_idle = counts.unfinished == 0 && !self.ignores(Rule::IdleSetsIgnoreLimits);
+        let above =
+            |at: &usize| self.numbered(self.sets[self.set_above(&self.jobs[*at])?].id.parent.0);
+        let level = std::iter::successors(parent, above).count() as u64;
         for (index, job) in page.add.jobs.iter().enumerate().skip(skipped as usize) {
             let beside = || jobs.iter().chain([job]).filter(|it| it.queue == job.queue);
             let bytes = beside().map(|it| it.payload.bytes.len() as u64).sum();
-            match (self.room(&job.queue, beside().count() as u64, bytes), &page.owner) {
+            let count = beside().count() as u64;
+            let raise = |limit: u64, page: u64| limit + level.min(4) * limit.min(page);
+            let has_room = self.raised_room(&job.queue, (count, bytes), raise).is_ok();
+            let is_newest = parent.is_some_and(|at| {
+                self.unfinished_in(&job.queue)
+                    .all(|it| it.number <= self.jobs[at].number || self.set_above(it).is_none())
+            });
+            let is_idle = is_idle
+                && (!self.follows_9(Rule::LevelsBoundChildren)
+                    || has_room
+                    || jobs.is_empty() && is_newest && self.follows_9(Rule::NewestParentsContinue));
+            match (self.room(&job.queue, count, bytes), &page.owner) {
                 (Ok(()), _) => {}
                 (Err(_), SetOwner::Lease(_)) if is_idle => {
                     self.encounter("parent overfills a queue");
@@ -208,6 +240,9 @@ impl Model {
             }
             jobs.push(job.clone());
             conditions.extend(page.add.conditions.get(index).cloned());
+            if !has_room && self.follows_9(Rule::LevelsBoundChildren) {
+                break;
+            }
         }
         for job in &mut jobs {
             job.tags.insert("quorate.parent".to_owned(), page.parent.to_string());

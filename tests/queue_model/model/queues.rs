@@ -124,6 +124,22 @@ impl Model {
         }
     }
 
+    /// The same with limits that are raised by this function of a limit and the size of a page.
+    pub(super) fn raised_room(
+        &self,
+        name: &QueueName,
+        (jobs, bytes): (u64, u64),
+        raise: impl Fn(u64, u64) -> u64,
+    ) -> Result<(), Rejection> {
+        let (settings, count) = (self.settings(name), self.unfinished_in(name).count() as u64);
+        let exceeded = |limit: Option<u64>, page, it| limit.filter(|at| it > raise(*at, page));
+        if let Some(limit) = exceeded(settings.max_jobs, 1000, count + jobs) {
+            return Err(full(name, limit, "unfinished jobs"));
+        }
+        let limit = exceeded(settings.max_bytes, 4 << 20, self.bytes_in(name) + bytes);
+        limit.map_or(Ok(()), |limit| Err(full(name, limit, "payload bytes of unfinished jobs")))
+    }
+
     pub(super) fn room_for_bytes(&self, name: &QueueName, bytes: u64) -> Result<(), Rejection> {
         match self.settings(name).max_bytes {
             Some(limit) if self.bytes_in(name) + bytes > limit => {

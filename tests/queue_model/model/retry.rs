@@ -163,13 +163,14 @@ impl Model {
         } else {
             (phase, wake)
         };
+        let keeps_started = self.follows_9(Rule::StartedStepsStay);
         self.transition(at, |job| {
             job.is_patient = is_patient;
             job.stays = false;
             job.phase = phase;
             job.unmet = unmet;
             job.wake = wake;
-            job.begin_anew();
+            job.begin_anew(keeps_started);
             job.expires_at = expires_at;
         });
         self.restart_age(at, "age from a retry");

@@ -13,7 +13,7 @@ pub(super) enum Sweep {
 }
 
 impl Set {
-    fn is_cancelling(&self) -> bool {
+    pub(super) fn is_cancelling(&self) -> bool {
         self.has_sweep(Sweep::Cancel) || self.has_sweep(Sweep::Drop) && self.counts().unfinished > 0
     }
 }

@@ -68,8 +68,11 @@ impl Model {
     /// One step of what a command or an earlier step began.
     pub(super) fn one_thing_begun(&mut self) -> bool {
         self.end_one_session()
+            || self.follows_9(Rule::OtherDependentsPassCancels)
+                && self.sets.iter().any(super::children::Set::is_cancelling)
+                && self.settle_one_dependent(true)
             || !self.ignores(Rule::CancelsPrecedeCallbacks) && self.sweep_one_row(true)
-            || self.settle_one_dependent()
+            || self.settle_one_dependent(false)
             || self.clear_one_purged()
             || self.update_one_share()
             || self.sweep_one_row(false)
@@ -191,7 +194,7 @@ impl Model {
     }
 
     /// (what has ended, who waits for it), the first by names and then by age.
-    fn dependent(&self) -> Option<(JobId, usize)> {
+    fn dependent(&self, only_completed: bool) -> Option<(JobId, usize)> {
         let mut pairs = Vec::new();
         for (at, job) in self.jobs.iter().enumerate() {
             for id in job.unmet.iter().filter(|_| job.phase == JobState::Blocked) {
@@ -199,7 +202,9 @@ impl Model {
                     && self
                         .position_of(id)
                         .is_some_and(|other| self.holds_retried_jobs(&self.jobs[other]));
-                if self.has_ended_and_is_cleared(id) && !holds {
+                let has_completed = self.state_for_dependents(id) == Some(JobState::Completed);
+                let is_wanted = !only_completed || has_completed && !job.is_patient;
+                if self.has_ended_and_is_cleared(id) && !holds && is_wanted {
                     pairs.push((job.is_patient, id.clone(), at));
                 }
             }
@@ -212,8 +217,8 @@ impl Model {
         !is_uncleared && self.known(id).is_some_and(|(_, state)| state.is_terminal())
     }
 
-    pub(super) fn settle_one_dependent(&mut self) -> bool {
-        let Some((id, at)) = self.dependent() else { return false };
+    pub(super) fn settle_one_dependent(&mut self, only_completed: bool) -> bool {
+        let Some((id, at)) = self.dependent(only_completed) else { return false };
         if self.jobs[at].purge.is_some() {
             self.encounter("purged met by its dependency");
             self.clear(at);
@@ -337,7 +342,7 @@ impl Model {
             || has_passed(self.next_gossip_step())
             || (self.version >= 8 && self.due_grave().is_some())
             || self.next_of_sessions_over().is_some()
-            || self.dependent().is_some()
+            || self.dependent(false).is_some()
             || !self.rate_changes.is_empty()
             || self.sets.iter().any(|set| set.sweep.is_some())
             || self.jobs.iter().any(|job| job.purge.is_some())

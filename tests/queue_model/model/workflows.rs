@@ -41,6 +41,15 @@ impl ErrorItem {
 
 impl Job {
     pub(super) fn errors(&self) -> impl Iterator<Item = &ErrorItem> {
+        self.error_items().filter(|it| it.failure.attempt > 0)
+    }
+
+    /// The steps whose attempts a retry has forgotten.
+    pub(crate) fn started(&self) -> Vec<&StepName> {
+        self.error_items().filter(|it| it.failure.attempt == 0).map(|it| &it.failure.name).collect()
+    }
+
+    fn error_items(&self) -> impl Iterator<Item = &ErrorItem> {
         self.saved.iter().filter_map(|it| if let Item::Error(it) = it { Some(it) } else { None })
     }
 

@@ -7,6 +7,7 @@
 //! Each of the six modules is a pure function of [`Observations`](observations::Observations), with tests for its cases. [`ProblemStartTimes`] remembers
 //! since when the node sees each problem, and [`Overview`] has the summary that the dashboard and the CLI show first.
 
+mod filling;
 mod gossip;
 mod machines;
 mod observations;

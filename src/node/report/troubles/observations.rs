@@ -4,6 +4,7 @@ use raft::{Divergence, JoinStatus, LookupStatus, Obstacle, Peer, Role};
 
 use super::{
     TokenExpiry,
+    filling::{Growth, GrowthHistory, Sample},
     problem::DiskShortage,
     retention::{self, IdGrowth},
 };
@@ -70,7 +71,9 @@ pub(super) struct Observations {
     pub(super) dead_letters: Option<DeadLettersView>,
     /// How fast the ids of finished jobs accumulate.
     pub(super) id_growth: Option<IdGrowth>,
-    /// Their memory, bytes, if they take most of the state's.
+    /// How fast everything else grows.
+    pub(super) growth: Option<Growth>,
+    /// The memory of the ids, bytes, if they take most of the state's.
     pub(super) dominant_id_bytes: Option<u64>,
     /// In a shortage: the most finished jobs that one job keeps from being evicted.
     pub(super) pins: Option<PinnedJobs>,
@@ -124,18 +127,25 @@ pub(super) struct VoterStatus {
 
 impl Observations {
     /// The node's knowledge, with the queues as of their last check.
-    pub(super) fn of(node: &Node) -> Self {
+    pub(super) fn of(node: &Node, history: &GrowthHistory) -> Self {
         let (shared, health, lagging) = (&node.shared, &node.health, &node.lagging);
         let status = shared.replica.status_now();
         let (short_of_memory, short_of_disk) = (health.short_of_memory(), health.short_of_disk());
-        let voter = |peer: &Peer| {
-            let is_me = peer.id == status.me.id;
-            let known = health.of(peer.id).filter(|_| !is_me);
-            let disk = if is_me {
+        let disk_of = |peer: &Peer| {
+            if peer.id == status.me.id {
                 health.disk().room()
             } else {
-                known.filter(|it| !it.is_silent()).and_then(|it| it.room.disk)
-            };
+                health.of(peer.id).filter(|it| !it.is_silent())?.room.disk
+            }
+        };
+        let disks = status.voters.iter().filter_map(|peer| {
+            let disk = disk_of(peer)?;
+            Some((peer.label.clone(), disk.total_bytes, disk.needed_bytes(health.footprint())))
+        });
+        let growth = history.record(Sample::of(node, &disks.collect::<Vec<_>>()));
+        let voter = |peer: &Peer| {
+            let is_me = peer.id == status.me.id;
+            let (known, disk) = (health.of(peer.id).filter(|_| !is_me), disk_of(peer));
             VoterStatus {
                 label: peer.label.clone(),
                 is_me,
@@ -194,7 +204,8 @@ impl Observations {
             changes: node.leader_changes.last(),
             queues: node.queues.work(),
             dead_letters: Some(dead_letters),
-            id_growth: IdGrowth::of(node, now),
+            id_growth: IdGrowth::of(node, now, growth.ended_per_minute()),
+            growth: Some(growth),
             dominant_id_bytes: retention::dominant_id_bytes(node),
             pins,
             failing,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{
     ProblemStartTimes,
     observations::Observations,
-    problem::{Problem, in_order},
+    problem::{Problem, ProblemCode, in_order},
     text::{count, short, span},
 };
 use crate::{
@@ -22,17 +22,21 @@ pub struct Overview {
     pub summary: String,
     /// All problems that this node knows, the most urgent first.
     pub troubles: Vec<Problem>,
+    /// The headline in place of one queue's failed jobs, if other queues have some too.
+    all_failed: Option<String>,
 }
 
 impl Overview {
     pub(in crate::node) fn of(node: &Node, onsets: &ProblemStartTimes) -> Self {
         node.queues.maybe_check();
-        let seen = Observations::of(node);
+        let seen = Observations::of(node, &onsets.history);
         let troubles = onsets.troubles(&seen);
-        let headline = troubles
-            .first()
-            .map_or_else(|| without_problems(&seen), |first| first.headline.clone());
-        Self { headline, summary: format!("{}. {}.", voters(&seen), leader(&seen)), troubles }
+        let failed = || seen.queues.iter().map(|it| it.1.failed).filter(|failed| *failed > 0);
+        let (jobs, queues) = (failed().sum::<u64>(), failed().count());
+        let all_failed =
+            (queues > 1).then(|| format!("{jobs} jobs of {queues} queues have failed"));
+        let summary = format!("{}. {}.", voters(&seen), leader(&seen));
+        Self { headline: without_problems(&seen), summary, troubles, all_failed }.with([], seen.now)
     }
 
     /// Adds problems that only the server around the node knows.
@@ -40,7 +44,11 @@ impl Overview {
     pub fn with(mut self, more: impl IntoIterator<Item = Problem>, now: WallMs) -> Self {
         self.troubles.extend(more);
         let troubles = in_order(self.troubles, now);
-        let headline = troubles.first().map_or(self.headline, |first| first.headline.clone());
+        let headline = troubles.first().map_or(self.headline, |first| {
+            let is_of_one_queue =
+                first.code == ProblemCode::DeadLetters && !first.subject.is_empty();
+            self.all_failed.as_ref().filter(|_| is_of_one_queue).unwrap_or(&first.headline).clone()
+        });
         Self { headline, troubles, ..self }
     }
 }

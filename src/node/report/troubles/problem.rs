@@ -1,5 +1,7 @@
 //! The type of a problem, and the list of all current problems.
 
+use std::time::Duration;
+
 use super::{
     gossip, machines,
     observations::Observations,
@@ -26,7 +28,7 @@ const RECENT_MS: u64 = 600_000;
 /// The severity of a problem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
-    /// The cluster currently refuses or delays something that clients request.
+    /// The cluster currently refuses or delays something that clients request, or will within an hour.
     Critical,
     /// The cluster works, but may soon fail, or jobs wait for a person to look at them.
     Warning,
@@ -81,7 +83,8 @@ codes! {
     ConnectionsFull "connections_full" "This server has as many connections as `max_connections` allows, so it refuses new ones.";
     PayloadDamaged "payload_damaged" "A job's payload is damaged on this server, and no voter that answers has a good copy.";
     VoterLagging "voter_lagging" "A voter is down, unreachable or behind.";
-    MemoryFilling "memory_filling" "At the current rate, the ids of finished jobs will fill a voter's memory. Or a retention above the default doesn't fit.";
+    MemoryFilling "memory_filling" "At the current rate, a voter's memory will be full within hours. Or a retention above the default doesn't fit.";
+    DiskFilling "disk_filling" "At the current rate, a voter's disk will be full within hours.";
     Overloaded "overloaded" "Adds or new connections wait for CPU time at this server.";
     DiskSlow "disk_slow" "A voter's disk syncs the log slowly.";
     ClockOff "clock_off" "The wall clocks of the voters differ, or that of a worker is far off.";
@@ -122,6 +125,8 @@ pub struct Problem {
     pub text: String,
     /// The way to fix it: a sentence, with the command if there is one.
     pub mend: String,
+    /// For a memory or disk that is filling: the time until new jobs are refused.
+    pub full_in: Option<Duration>,
 }
 
 impl Problem {
@@ -135,7 +140,31 @@ impl Problem {
         mend: String,
     ) -> Self {
         let (subject, headline) = (subject.to_owned(), within(headline, HEADLINE_MAX));
-        Self { code, severity, subject, headline, since: None, grew_at: None, text, mend }
+        Self {
+            code,
+            severity,
+            subject,
+            headline,
+            since: None,
+            grew_at: None,
+            text,
+            mend,
+            full_in: None,
+        }
+    }
+
+    /// Describes a memory or disk that will be full after this time. That is critical in the last hour.
+    pub(super) fn filling(
+        code: ProblemCode,
+        server: &str,
+        headline: &str,
+        text: String,
+        mend: String,
+        time: Duration,
+    ) -> Self {
+        let severity =
+            if time < Duration::from_hours(1) { Severity::Critical } else { Severity::Warning };
+        Self { full_in: Some(time), ..Self::new(code, severity, server, headline, text, mend) }
     }
 
     /// The same problem, with the times at which it began and last grew.
@@ -167,6 +196,7 @@ pub(super) fn troubles(seen: &Observations) -> Vec<Problem> {
     let mut troubles = work::troubles(seen);
     troubles.extend(tokens::troubles(seen));
     troubles.extend(retention::troubles(seen));
+    troubles.extend(super::filling::trouble(seen, ProblemCode::DiskFilling));
     for problem in troubles.iter_mut().filter(|_| seen.leader.is_none()) {
         "This can only be fixed once there is a leader.".clone_into(&mut problem.mend);
     }

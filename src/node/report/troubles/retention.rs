@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::{
+    filling,
     observations::Observations,
     problem::{Problem, ProblemCode, Severity},
     text::{bytes, short, span},
@@ -34,7 +35,7 @@ pub(super) const FORGET_IDS: &str =
 #[derive(Debug, Clone)]
 pub(super) struct IdGrowth {
     retention: RetentionView,
-    /// The jobs that have completed in the last minute.
+    /// The jobs that have ended in the last minute.
     per_minute: u64,
     /// The least `memory_max_bytes` that is known, and its server.
     smallest: (u64, String),
@@ -44,7 +45,7 @@ pub(super) struct IdGrowth {
 
 impl IdGrowth {
     /// `None` without a memory limit.
-    pub(super) fn of(node: &Node, now: WallMs) -> Option<Self> {
+    pub(super) fn of(node: &Node, now: WallMs, ended_per_minute: u64) -> Option<Self> {
         let me = node.shared.replica.status().borrow().me.label.clone();
         let own = node.health.memory().use_now().map(|it| (it.max_bytes, me));
         // Whole jobs fill a server long before ids do. It then reports its limit.
@@ -57,7 +58,7 @@ impl IdGrowth {
             let per_minute = machine.statistics().rates(STEP_MS)?.sum_of(None, window).completed;
             Some(Self {
                 retention: machine.state().retention(),
-                per_minute: per_minute.into(),
+                per_minute: ended_per_minute.max(per_minute.into()),
                 smallest,
                 evicting,
             })
@@ -104,7 +105,8 @@ impl IdGrowth {
         if needed_bytes <= free_bytes || !is_soon {
             return None;
         }
-        let left = span(Duration::from_secs(60 * (left_bytes / minute_bytes).max(1)));
+        let time = Duration::from_mins((left_bytes / minute_bytes).max(1));
+        let left = span(time);
         let text = format!(
             "At {} jobs per second, the ids of finished jobs will need {}, but {server} has about {} for them. \
              In about {left}, new jobs will be refused.",
@@ -128,7 +130,12 @@ impl IdGrowth {
         };
         let headline = format!("Finished jobs will fill the memory of {}", short(server));
         let (code, remedy) = (ProblemCode::MemoryFilling, format!("If this rate lasts, {remedy}."));
-        Some(Problem::new(code, Severity::Warning, server, &headline, text, remedy))
+        // While there are few ids, it is probably a peak, and must not page anybody.
+        Some(if tombstone_bytes < room_bytes / 4 {
+            Problem::new(code, Severity::Warning, server, &headline, text, remedy)
+        } else {
+            Problem::filling(code, server, &headline, text, remedy, time)
+        })
     }
 }
 
@@ -144,7 +151,11 @@ pub(super) fn dominant_id_bytes(node: &Node) -> Option<u64> {
 pub(super) fn troubles(seen: &Observations) -> Option<Problem> {
     let is_full = seen.voters.iter().any(|voter| voter.memory_lack.is_some());
     let growth = seen.id_growth.as_ref().filter(|_| !is_full)?;
-    growth.problem().or_else(|| growth.retention_problem())
+    let forecasts =
+        growth.problem().into_iter().chain(filling::trouble(seen, ProblemCode::MemoryFilling));
+    forecasts
+        .min_by_key(|it| it.full_in.unwrap_or(Duration::MAX))
+        .or_else(|| growth.retention_problem())
 }
 
 #[cfg(test)]

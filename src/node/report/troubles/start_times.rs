@@ -9,6 +9,7 @@ use std::{
 use tokio::time::sleep;
 
 use super::{
+    filling::GrowthHistory,
     observations::Observations,
     problem::{Problem, ProblemCode, in_order, troubles},
 };
@@ -19,7 +20,11 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The time at which this node first saw each of the current problems, by their code and subject.
 #[derive(Debug, Default)]
-pub(in crate::node) struct ProblemStartTimes(Mutex<BTreeMap<(ProblemCode, String), WallMs>>);
+pub(in crate::node) struct ProblemStartTimes {
+    onsets: Mutex<BTreeMap<(ProblemCode, String), WallMs>>,
+    /// What the earlier checks saw of memory and disks.
+    pub(super) history: GrowthHistory,
+}
 
 impl ProblemStartTimes {
     /// Checks the node again and again until the future is dropped.
@@ -27,14 +32,14 @@ impl ProblemStartTimes {
         loop {
             sleep(CHECK_INTERVAL).await;
             let Some(node) = node.upgrade() else { return };
-            self.troubles(&Observations::of(&node));
+            self.troubles(&Observations::of(&node, &self.history));
         }
     }
 
     /// Returns the current problems with their times, the most urgent first. Forgets the problems that have ended.
     pub(super) fn troubles(&self, seen: &Observations) -> Vec<Problem> {
         let mut troubles = troubles(seen);
-        let mut onsets = self.0.lock().expect("nothing panics while the onsets are locked");
+        let mut onsets = self.onsets.lock().expect("nothing panics while the onsets are locked");
         let before = std::mem::take(&mut *onsets);
         for problem in &mut troubles {
             let key = (problem.code, problem.subject.clone());

@@ -1,11 +1,15 @@
 //! Adds a page of children. A set's children are added in the order of their indexes, so repeats need no memory.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    iter::successors,
+};
 
 use crate::{
-    AddChildren, CHILDREN_MAX, CallEffect, Change, ChildCounts, ChildRow, CommandReply, Growth,
-    JobNumber, JobState, LeaseRef, NewJob, PARENT_TAG, QueueName, Rejection, SAVED_NAMES_MAX,
-    SavedRefusal, SetId, SetOwner, State, TAGS_MAX, UNIQUE_TAG, WAIT_TIMEOUT_MS_MAX,
+    AddChildren, AttemptEnd, CHILDREN_MAX, CallEffect, Change, ChildCounts, ChildRow, CommandReply,
+    Growth, JobNumber, JobState, LeaseRef, NewJob, PARENT_TAG, QueueName, Rejection,
+    SAVED_NAMES_MAX, SavedRefusal, SetId, SetOwner, State, TAGS_MAX, Token, UNIQUE_TAG, Version,
+    WAIT_TIMEOUT_MS_MAX,
     jobs::enqueue::ValidatedJobs,
     model::{children::ChildSet, job::AttemptFlags},
     state::FoundJobOrTombstone,
@@ -13,6 +17,12 @@ use crate::{
 
 /// The longest time that a parent backs off after a rejected page, ms.
 const BACKOFF_MS_MAX: u64 = 600_000;
+/// How many levels of a family get room of their own above a queue's limits.
+const LEVELS_MAX: usize = 4;
+/// The deepest level whose children may exceed a queue's limits.
+const DEPTH_MAX: usize = 100;
+/// How many of a queue's newest jobs are searched for a child.
+const NEWEST_SEARCHED: usize = 1000;
 
 /// What a page continues.
 enum Target {
@@ -107,10 +117,11 @@ impl State {
             self.insert_row((id, added), row);
             added += 1;
         }
+        let was_idle = self.version >= Version::NINTH && counts.unfinished == 0;
         self.edit_set(id, |set| {
             set.counts.unfinished += added - counts.added;
             set.counts.added = added;
-            if u64::from(added) == end {
+            if u64::from(added) == end || was_idle {
                 set.paged_at = now;
             }
         });
@@ -145,6 +156,9 @@ impl State {
         page.check()?;
         let (parent, set) = match page.owner {
             SetOwner::Lease(token) => {
+                if let Some(reply) = self.repeat_after_release(page, token) {
+                    return Ok(Target::Repeat(reply));
+                }
                 let number = self.leased_job(&LeaseRef { job: page.parent.clone(), token })?;
                 (number, self.set_named(number, &page.name))
             }
@@ -192,6 +206,15 @@ impl State {
         job.check_writable().map(|()| Target::Set(id))
     }
 
+    /// The reply to a page whose items are all added, and whose attempt has since released the parent.
+    fn repeat_after_release(&self, page: &AddChildren, token: Token) -> Option<CommandReply> {
+        let FoundJobOrTombstone::Job(job) = self.find(&page.parent)? else { return None };
+        let how = job.attempt_under(token)?.ended.as_ref()?.how;
+        let (_, set) = self.set_named(job.number, &page.name)?;
+        let is_repeat = how == AttemptEnd::Released && page.end() <= set.counts.added.into();
+        (is_repeat && self.version >= Version::NINTH).then(|| set.reply(CallEffect::Duplicate))
+    }
+
     /// The batch that a page continues; `None` if its id is free.
     fn find_batch(&self, page: &AddChildren) -> Result<Option<FoundJobOrTombstone<'_>>, Rejection> {
         let found = self.find(&page.parent);
@@ -202,10 +225,11 @@ impl State {
             Some(FoundJobOrTombstone::Tombstone(_, it)) => (Some(it.content_hash), false),
             None => (None, false),
         };
-        if hash == Some(page.batch_hash()) {
+        let taken = self.content_hash_of(&page.parent);
+        if hash == Some(page.batch_hash()) && (taken.is_some() || self.version < Version::NINTH) {
             return Ok(found);
         }
-        match (self.content_hash_of(&page.parent), found) {
+        match (taken, found) {
             (None, _) => Ok(None),
             (_, Some(FoundJobOrTombstone::Job(job))) if is_batch => {
                 Err(job.refusal(SavedRefusal::OtherItems))
@@ -226,7 +250,7 @@ impl State {
         let mut jobs = page.add.jobs.split_off(skipped as usize);
         let mut conditions = std::mem::take(&mut page.add.conditions);
         conditions.drain(..conditions.len().min(skipped as usize));
-        jobs.truncate(self.fitting(&jobs, &page.owner, set)?);
+        jobs.truncate(self.fitting(&jobs, &page.owner, parent, set)?);
         for job in &mut jobs {
             job.tags.insert(PARENT_TAG.to_owned(), page.parent.to_string());
         }
@@ -249,9 +273,15 @@ impl State {
         if self.indexes.bounds.on_adds.is_empty() {
             return None;
         }
-        let Ok(Target::Set(id)) = self.target_of(page) else { return None };
-        let skipped = (self.child_set(id)?.counts.added - page.offset) as usize;
-        let fitting = self.fitting(&page.add.jobs[skipped..], &page.owner, Some(id)).unwrap_or(0);
+        let (parent, set, skipped) = match self.target_of(page).ok()? {
+            Target::Set(id) => {
+                (id.parent, Some(id), self.child_set(id)?.counts.added - page.offset)
+            }
+            Target::New(parent) => (parent?, None, 0),
+            Target::Repeat(_) => return None,
+        };
+        let (skipped, jobs) = (skipped as usize, &page.add.jobs);
+        let fitting = self.fitting(&jobs[skipped..], &page.owner, Some(parent), set).unwrap_or(0);
         Some(skipped + fitting).filter(|count| *count < page.add.jobs.len())
     }
 
@@ -260,22 +290,35 @@ impl State {
         &self,
         jobs: &[NewJob],
         owner: &SetOwner,
+        parent: Option<JobNumber>,
         set: Option<SetId>,
     ) -> Result<usize, Rejection> {
+        let fitting_in = |levels| {
+            let mut rooms = BTreeMap::new();
+            jobs.iter().enumerate().find_map(|(position, job)| {
+                let room = || self.room(&job.queue).with_levels(levels);
+                let room = rooms.entry(&job.queue).or_insert_with(room);
+                Some((position, room.take(job.payload.bytes.len() as u64).err()?))
+            })
+        };
+        let Some((position, full)) = fitting_in(0) else { return Ok(jobs.len()) };
         // Otherwise parents and batches could fill a queue, and wait for ever.
-        let exempt = match (owner, set.and_then(|id| self.child_set(id))) {
+        let mut exempt = match (owner, set.and_then(|id| self.child_set(id))) {
             (_, Some(set)) if set.counts.unfinished > 0 => 0,
             (SetOwner::Lease(_), _) => jobs.len(),
             (SetOwner::Batch(_), set) => usize::from(set.is_some()),
         };
-        let mut rooms = BTreeMap::new();
-        for (position, job) in jobs.iter().enumerate() {
-            let room = rooms.entry(&job.queue).or_insert_with(|| self.room(&job.queue));
-            if let Err(full) = room.take(job.payload.bytes.len() as u64) {
-                return Some(position.max(exempt)).filter(|count| *count > 0).ok_or(full);
-            }
+        if let Some(parent) = parent.filter(|_| exempt > 0 && self.version >= Version::NINTH) {
+            // A deeper level has more room, so the deepest parents can always finish.
+            let above = successors(Some(parent), |it| Some(self.set_of_child(*it)?.0.parent));
+            let level = above.take(DEPTH_MAX + 1).count();
+            let fitting = fitting_in(level.min(LEVELS_MAX) as u64).map_or(jobs.len(), |it| it.0);
+            // Deeper families, and those in a queue that is far above its limits, get one child at a time, depth first.
+            let mut newer = self.indexes.counts.newest_unfinished(&jobs[0].queue, NEWEST_SEARCHED);
+            let is_newest = !newer.any(|it| it > parent && self.set_of_child(it).is_some());
+            exempt = exempt.min(fitting.max(usize::from(is_newest && level <= DEPTH_MAX)));
         }
-        Ok(jobs.len())
+        Some(position.max(exempt)).filter(|count| *count > 0).ok_or(full)
     }
 
     /// Adds an empty set and its wait. A batch has reached that wait at once.

@@ -133,6 +133,9 @@ fn failed_step(waits: &WaitExplanation, step: &StepErrorView<'_>) -> Reason {
             let only = retry().option("--only", &error.name);
             format!("a retry replays this error; {only} runs the step again, {CAVEAT}")
         }
+        None if waits.dead_letter_of.is_some() => {
+            format!("{} runs the step again, {CAVEAT}", retry().option("--only", &error.name))
+        }
         Some(0) => "its next attempt is due".to_owned(),
         Some(ms) => format!("its next attempt is in {}", for_people(ms)),
         None => "it isn't retried".to_owned(),

@@ -274,6 +274,15 @@ fn children_are_not_pinned_and_a_completed_batch_stays_for_a_minute() {
 }
 
 #[test]
+fn a_parents_lease_holder_controls_its_descendants_in_other_queues() {
+    let (mut bench, grant) = holding();
+    bench.added(of_holder(&grant, "c", 1, 0..1));
+    let complete = Complete { holding: held(&grant), result: None, then: Vec::new() };
+    bench.run_all([within("default", Command::Complete(complete))]);
+    assert_eq!(bench.state_of("c0"), Cancelled);
+}
+
+#[test]
 fn a_restricted_token_cannot_add_or_cancel_descendants_in_other_queues() {
     let (mut bench, grant) = holding();
     let foreign = bench.run(within("default", of_holder(&grant, "c", 1, 0..1).into()));
