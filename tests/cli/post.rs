@@ -659,11 +659,14 @@ fn the_failures_of_a_queue_hold_back_only_that_queue() {
         |request| Reply::of(if request.work["queue"] == "gone" { 404 } else { 200 }, "", ""),
         &["gone", "well"],
     );
+    let began = std::time::Instant::now();
     add_many(&user, "gone", r#"{"payload": 1}"#, 1000);
     says(&user, "the circuit breaker is open");
     add(&user, "a", &["well"]);
     settled(&user, "a", "completed");
-    assert!(receiver.requests().len() < 1000);
+    // 100 rejections open the breaker, with some more in flight. It then allows ten requests per second.
+    let (requests, seconds) = (receiver.requests().len() as u64, began.elapsed().as_secs());
+    assert!(requests < 125 + 10 * (seconds + 1), "{requests} requests in {seconds} s");
 }
 
 #[test]

@@ -530,16 +530,35 @@ def test_an_omitted_result_raises_with_its_limit(client, wire):
         _ = outcome.result
 
 
-def test_an_omitted_result_of_a_dependency_raises_with_its_limit(client, queue):
+def test_a_job_is_released_if_its_follow_ups_overfill_a_queue(client, queue):
+    client.set_queue(queue, max_jobs=1)
+    client.add(queue=queue)
+    for count in (1000, 3):
+        client.claim(queue)[0].complete(then=[{"queue": queue}] * count)
+    [job] = client.claim(queue)
+    with pytest.raises(quorate.QueueFull):
+        job.complete(then=[{"queue": queue}] * 2)
+    assert (client.get(job.id).state, job.is_settled) == ("scheduled", True)
+    client.cancel_all(queue=queue)
+
+
+def test_a_claim_reads_omitted_results_and_raises_only_for_those_that_are_gone(app, client, queue):
     parts = client.add_all(range(5), queue=queue)
     for job in client.claim(queue, max=5):
         job.complete("x" * 250_000)
     client.add(queue=queue, depends_on=parts)
     [job] = client.claim(queue, dependencies=True, wait=20)
-    *_, whole, omitted = pickle.loads(pickle.dumps(job.dependencies))
-    job.complete()
-    assert (len(whole.result), omitted.omitted, omitted) == (250_000, True, job.dependencies[4])
-    assert parts[4].id in repr(omitted)
+    assert [len(it.result) for it in job.dependencies] == [250_000] * 5
+    job._claimed._raw["dependencies"].append({"work_id": "gone", "state": "completed", "omitted": True})
+    omitted = pickle.loads(pickle.dumps(job.dependencies))[-1]
+    job.release()
+
+    async def lengths(job):
+        return [len(it.result) for it in job.dependencies]
+
+    with running(quorate.Worker(lengths, queue, client=app.async_client, dependencies=True)):
+        assert client.wait(job.id, 20).result == [250_000] * 5
+    assert "gone" in repr(omitted)
     with pytest.raises(LookupError, match="1 MiB"):
         _ = omitted.result
 

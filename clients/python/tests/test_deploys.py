@@ -65,6 +65,29 @@ def test_a_run_that_leaves_its_path_warns_or_stops_until_the_rollback(app, clien
     assert [warning in caplog.text, warning in client.logs(added.id)] == [not strict] * 2
 
 
+@pytest.mark.parametrize("strict", [True])
+def test_a_retry_before_the_rollback_keeps_a_step_between_its_attempts(app, client, workflow):
+    done, version = [], ["old"]
+
+    @workflow
+    def order():
+        if version == ["new"]:
+            current_job().step("refund", done.append, "refund")
+        current_job().step("ship", lambda: done.append("ship") if version == ["rollback"] else throw(quorate.Retry(after=3600)))
+
+    with running(app.worker()):
+        added = order.add()
+        until(lambda: client.get(added.id).state == "scheduled")
+        version[0] = "new"
+        client.cancel(added.id)
+        client.retry(added.id)
+        assert "an earlier run called 'ship'" in added.wait(20).error
+        version[0] = "rollback"
+        client.retry(added.id)
+        added.result(20)
+    assert done == ["ship"]
+
+
 @pytest.mark.parametrize("change", ["items", "annotation"])
 def test_an_unreadable_outcome_of_children_cannot_be_caught(app, client, queue, workflow, change):
     caught, items = [], ["a"]

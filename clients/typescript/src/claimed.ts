@@ -268,7 +268,14 @@ export class Claimed {
   async #complete(result: unknown, follow?: RawJob[]): Promise<void> {
     const { body, noting } = this.#completion(result, follow);
     if (noting !== undefined) await noting;
-    await this.#endBy(this.#client.settle(body, follow));
+    try {
+      await this.#endBy(this.#client.settle(body, follow));
+    } catch (error) {
+      // The job isn't at fault, and its slot may be needed to drain that queue.
+      const delayMs = Math.min(Math.max(Math.round((Date.now() - Number(this.job.raw["added_at_ms"])) / 2), 5000), 600_000);
+      if (error instanceof ApiError && error.code === "queue_full") await this.release(delayMs, { reason: error.message });
+      throw error;
+    }
   }
 
   /** Ends the attempt. The job is tried again after its backoff or `retryInMs`, unless `retry` is false. It can pause its share. */

@@ -9,6 +9,7 @@ import { asChanges, type JobChanges } from "./changes.js";
 import type { ChildJob } from "./child-items.js";
 import { Claimed, currentJob } from "./claimed.js";
 import { asClaim, type ClaimOptions, type NextClaimOptions } from "./claims.js";
+import { readOmitted } from "./dependencies.js";
 import { ApiError, lacksWorkflows, WORKFLOWS_NEED, type ErrorBody } from "./errors.js";
 import { rethrowWithOptionNames, withOptionNames } from "./field-names.js";
 import { asQuery, asWhere, errorGroupOf, type ErrorGroup, type JobFilter } from "./filters.js";
@@ -619,7 +620,12 @@ export class Client {
     ofWorker: Record<string, unknown> | undefined, { most = 1, max = most, dependencies }: ClaimOptions,
     sendRequest: () => Promise<Record<string, unknown>>,
   ): Promise<Claimed[]> {
-    if (ofWorker === undefined) return this.#hold(await sendRequest(), dependencies);
+    if (ofWorker === undefined) {
+      const jobs = this.#hold(await sendRequest(), dependencies);
+      // The jobs are held, so a failed read only leaves its result omitted.
+      if (dependencies) for (const job of jobs) await readOmitted(job, this).catch(() => undefined);
+      return jobs;
+    }
     const claim = { runStates: newRunStates(max), index: 0 };
     this.keep({ claim: JSON.stringify(ofWorker), runStates: claim.runStates });
     try {

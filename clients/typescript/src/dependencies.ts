@@ -50,12 +50,17 @@ export async function releaseUnstarted(job: Claimed, delayMs: number, reason: st
   while (job.isHeld) await job.release(delayMs, options).catch(() => new Promise((resolve) => setTimeout(resolve, RETRY_DELAY)));
 }
 
+/** Reads the results that a job's claim has left out. */
+export async function readOmitted(job: Claimed, client: Client): Promise<void> {
+  const isPartial = job.job.raw["dependencies"] !== undefined && job.dependencies.some(({ omitted }) => omitted);
+  if (isPartial) job.setDependencies(await readWhole(job, client, true));
+}
+
 /** Wraps a worker's function, so that it also gets the results that the claim has left out. */
 export function withOmittedResults(work: (job: Claimed) => unknown, client: Client): (job: Claimed) => unknown {
   return async (job) => {
     try {
-      const isPartial = job.job.raw["dependencies"] !== undefined && job.dependencies.some(({ omitted }) => omitted);
-      if (isPartial) job.setDependencies(await readWhole(job, client, true));
+      await readOmitted(job, client);
     } catch (error) {
       return requeueUnread(job, error, client);
     }

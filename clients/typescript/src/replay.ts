@@ -65,7 +65,7 @@ export class Replay {
     this.#positions = new Map(history.order.map(([kind, name], position) => [keyOf({ kind, name }), position]));
     // Servers of 0.6 don't send `children`.
     const sets = [...history.waits].filter(([, { children, value }]) => ["added", "unfinished"].every((count) => count in Object(children ?? value)));
-    const steps = [...history.steps.keys(), ...history.errors.keys()].map((name) => ({ kind: "step", name }));
+    const steps = [...history.steps.keys(), ...history.errors.keys(), ...history.started].map((name) => ({ kind: "step", name }));
     this.unused = new Map([...steps, ...sets.map(([name]) => ({ kind: "wait", name }))].map((call) => [keyOf(call), call.name]));
     // Nor do they say which unread waits are only early signals.
     const waits = [...history.waits].filter(([, { read }]) => read || history.optional).map(([name]) => name);

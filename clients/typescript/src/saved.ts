@@ -82,6 +82,8 @@ export interface WorkflowHistory extends Saved {
   order: [kind: string, name: string][];
   /** The calls that a strict run need not make: waits for early signals, and what followed a failure that an operator has retried. */
   optional: [kind: string, name: string][] | undefined;
+  /** The steps that were between their attempts when the job was retried. */
+  started: string[];
   restarts: number;
   /** A step's default number of attempts. */
   stepAttempts: number;
@@ -125,9 +127,9 @@ export function savedOf({ steps, waits, checkpoint, number, read_only: readOnly 
 
 /** Reads that response with the fields for workflows. */
 export function historyOf(raw: Record<string, unknown>, readAt: number): WorkflowHistory {
-  const { errors = {}, order = [], optional, restarts = 0, step_attempts: stepAttempts, postpone_ms: postponeMs } = raw;
+  const { errors = {}, order = [], optional, started = [], restarts = 0, step_attempts: stepAttempts, postpone_ms: postponeMs } = raw;
   const errorMap = new Map(Object.entries(errors as Record<string, StepError>));
-  return { ...savedOf(raw), errors: errorMap, order, optional, restarts, stepAttempts, postponeMs: postponeMs ?? undefined, readAt } as WorkflowHistory;
+  return { ...savedOf(raw), errors: errorMap, order, optional, started, restarts, stepAttempts, postponeMs: postponeMs ?? undefined, readAt } as WorkflowHistory;
 }
 
 /** Reads the field `saved` of a job. */

@@ -331,14 +331,27 @@ describe("on a server", { concurrency: 4 }, () => {
     await assert.rejects(added.result(SOON), /result of job gone is omitted: a claim has at most 1 MiB/);
   });
 
-  test("a claim's omitted results throw, and a worker reads them first", async (context) => {
+  test("a job is released if its follow-ups overfill a queue", async () => {
+    await client.setQueue("tight", { maxJobs: 1 });
+    await client.add(null, { queue: "tight" });
+    const complete = async (count) => (await client.claim({ queues: ["tight"] }))[0].complete(null, Array(count).fill({ queue: "tight" }));
+    for (const count of [1000, 3]) await complete(count);
+    await assert.rejects(complete(2), { code: "queue_full" });
+    assert.equal(await client.count({ queue: "tight", state: "scheduled" }), 1);
+  });
+
+  test("a claim and a worker read the results that the server omits", async (context) => {
     const parts = await client.addAll(range(5), { queue: "large" });
     for (const job of await client.claim({ queues: ["large"], max: 5 })) await job.complete("x".repeat(250_000));
     const sum = await client.add(null, { queue: "sum", dependsOn: parts });
     const [claimed] = await client.claim({ queues: ["sum"], dependencies: true, waitMs: 30_000 });
-    assert.deepEqual(claimed.dependencies[4], { id: parts[4].id, state: "completed", omitted: true });
-    assert.throws(() => claimed.dependencies[4].result, /is omitted: a claim has at most 1 MiB/);
+    assert.deepEqual(claimed.dependencies.map(({ result }) => result.length), Array(5).fill(250_000));
     await claimed.release();
+    const gone = context.mock.method(client, "get", async () => undefined);
+    const [again] = await client.claim({ queues: ["sum"], dependencies: true, waitMs: 30_000 });
+    gone.mock.restore();
+    assert.throws(() => again.dependencies[4].result, /is omitted: a claim has at most 1 MiB/);
+    await again.release();
     const worker = new Worker("sum", (job) => job.dependencies.map(({ result }) => result?.length), { client, dependencies: true });
     const working = worker.run();
     context.after(() => { worker.stop(); return working; });

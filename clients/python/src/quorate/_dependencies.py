@@ -11,7 +11,7 @@ from ._equality import difference, outline
 from ._handles import AsyncClaimed
 from ._results import note_of
 from ._values import ValueCodec
-from .errors import ApiError, NotPermitted, OutcomeUnknown, Refuse, Unreachable
+from .errors import ApiError, NotPermitted, OutcomeUnknown, QuorateError, Refuse, Unreachable
 from .jobs import REMOVAL, Job, has_lost_result, has_succeeded
 
 #: In a payload, `{"$result": "ID"}` stands for the result of a job that this one depends on.
@@ -92,6 +92,19 @@ async def dependencies(job: AsyncClaimed, named: Mapping[ArgumentKey, str]) -> d
             raise LookupError(f"the result of job {name} is gone: {REMOVAL}")
         others[position] = other
     return others
+
+
+async def read_omitted(job: AsyncClaimed, *, waits: bool = True) -> None:
+    """Read the results that a job's claim has left out. Those that are gone, or can't be read, stay omitted.
+
+    With `waits`, an outage is waited out for as long as the job is held.
+    """
+    for known in job._raw.get("dependencies", ()):
+        if known.get("omitted"):
+            with suppress(QuorateError):
+                found = await (_read(job, known["work_id"]) if waits else job._client.get(known["work_id"]))
+                if found and found.state == known["state"] and not has_lost_result(found):
+                    known |= {"omitted": False, "result": found.result}
 
 
 async def _read(job: AsyncClaimed, name: str) -> Job | None:

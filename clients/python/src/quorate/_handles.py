@@ -37,7 +37,7 @@ from ._threads import SerialThread
 from ._tracing import Tracer
 from ._workflow import Workflow
 from .children import DescribesJobs, JobDescription
-from .errors import JobEnded, QuorateError, Refuse, Retry, WaitTimedOut
+from .errors import JobEnded, QueueFull, QuorateError, Refuse, Retry, WaitTimedOut
 from .jobs import (
     REMOVAL,
     Dependency,
@@ -232,7 +232,8 @@ class AsyncClaimed:
     async def complete(self, result: Any = None, *, then: Iterable[Mapping[str, Any]] = ()) -> None:
         """End the job as completed, and add the jobs that follow from it in the same step.
 
-        Each of `then` has a `payload` and the options of `add`. Raises `StaleToken` when the job was lost.
+        Each of `then` has a `payload` and the options of `add`. Raises `StaleToken` when the job was lost. If a queue has no
+        room for `then`, it releases the job and raises `QueueFull`.
         """
         if error := self._wait_error():
             raise error
@@ -245,7 +246,13 @@ class AsyncClaimed:
             body["result"] = result
         if then and (follow := [{"work_id": new_id()} | as_sent(it.get("payload"), _without_payload(it)) for it in then]):
             body["then"] = follow
-        await self._end_by(self._client._complete(encoded(body)))
+        try:
+            await self._end_by(self._client._complete(encoded(body)))
+        except QueueFull as full:
+            # The job isn't at fault, and its slot may be needed to drain that queue.
+            age = time.time() - self._raw.get("added_at_ms", 0) / 1000
+            await self.release(min(max(age / 2, 5), 600), reason=str(full))
+            raise
         if self._workflow is not None:
             self._workflow.after_end()
 

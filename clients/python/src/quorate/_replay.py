@@ -63,7 +63,9 @@ class History:
         self._length = len(self._uncalled)
         sets = (("wait", name) for name, it in saved["waits"].items() if "children" in it or has_ended(it))
         #: The saved steps and sets that the run hasn't called. A strict run must also call the waits.
-        self.unused = dict.fromkeys([*(("step", it) for it in (*saved["steps"], *saved["errors"])), *sets])
+        self.unused = dict.fromkeys(
+            [*(("step", it) for it in (*saved["steps"], *saved["errors"], *saved.get("started", ()))), *sets]
+        )
         optional = {(kind, name) for kind, name in saved.get("optional", ())}
         # Servers of 0.6 don't say which unread waits are only early signals.
         waits = [("wait", name) for name, it in saved["waits"].items() if it["read"] or "optional" in saved]

@@ -292,7 +292,7 @@ def stored_result(name: str, codec: ValueCodec, value: Any) -> Any:
     try:
         return codec.load(value)
     except ValueError as error:
-        advice = "change the annotation, or rename the step, which runs it again"
+        advice = "let the annotation accept the old value too"
         raise TypeError(f"step {name!r} saved a value that doesn't match its return annotation; {advice}: {error}") from None
 
 

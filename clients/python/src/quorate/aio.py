@@ -19,6 +19,7 @@ from ._child_batches import AsyncBatch
 from ._child_items import ChildItems
 from ._clock import monotonic
 from ._context import running_job
+from ._dependencies import read_omitted
 from ._fenced_calls import NO_SPACE
 from ._handles import AsyncAdded, AsyncClaimed
 from ._ids import new_id
@@ -507,7 +508,8 @@ class AsyncClient:
         """
         check_ability(ability, "a claim", "types", "max", "wait")
         body = self._as_claim(queues, types, lease, **ability) | {"max": most if max is None else max}
-        return self._hold(body, await self._claim(body, min(milliseconds("wait", wait) / 1000, _WAIT_MAX)))
+        items = await self._claim(body, min(milliseconds("wait", wait) / 1000, _WAIT_MAX))
+        return await self._with_results(self._hold(body, items))
 
     async def _claim(self, body: dict[str, Any], waits: float) -> list[dict[str, Any]]:
         """Return the jobs that a claim gets within that many seconds."""
@@ -582,6 +584,16 @@ class AsyncClient:
             leases.hold([((it.id, it.token, it._raw["lease_expires_in_ms"] / 1000, now), it._lose) for it in claimed])
         return claimed
 
+    async def _with_results(self, jobs: list[AsyncClaimed]) -> list[AsyncClaimed]:
+        """Read the omitted results of the jobs' dependencies. A blocking client reads them when it is asked for them."""
+        try:
+            for job in () if isinstance(self._io, BlockingIO) else jobs:
+                await read_omitted(job, waits=False)
+        except BaseException:
+            await asyncio.gather(*(job.release() for job in jobs), return_exceptions=True)
+            raise
+        return jobs
+
     def _handles(self, asked: Mapping[str, Any], items: Iterable[Mapping[str, Any]], leases: Leases) -> list[AsyncClaimed]:
         # A job that depends on none comes without the field.
         known: dict[str, Any] = {"dependencies": []} if asked.get("dependencies") else {}
@@ -626,7 +638,7 @@ class AsyncClient:
         if last is not None and not last.is_settled and last.lost is None:
             try:
                 asked = self._as_claim(queues, **claim)
-                claimed = self._hold(asked, await self._end_and_claim(last, None, None, asked))
+                claimed = await self._with_results(self._hold(asked, await self._end_and_claim(last, None, None, asked)))
             except StaleToken:
                 last.lost = "lost"
         while not claimed:

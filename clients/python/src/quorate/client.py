@@ -13,8 +13,9 @@ from typing import Any, Literal, NoReturn, ParamSpec, Self, TypeVar, Unpack, cas
 from ._child_batches import AsyncBatch
 from ._child_outcomes import Children, blocking
 from ._context import _current
+from ._dependencies import read_omitted
 from ._handles import AsyncAdded, AsyncClaimed, points_to_handle
-from ._io import in_a_loop, run
+from ._io import BlockingIO, in_a_loop, run
 from ._options import checks_options
 from ._step_options import StepOptions
 from ._tracing import Tracer
@@ -104,6 +105,8 @@ class Claimed:
     @property
     def dependencies(self) -> list[Dependency]:
         """What has become of the jobs that it depends on. Only a claim with `dependencies=True` asks for it."""
+        if isinstance(self._claimed._client._io, BlockingIO):
+            run(read_omitted(self._claimed))
         return self._claimed.dependencies
 
     def complete(self, result: Any = None, *, then: Iterable[Mapping[str, Any]] = ()) -> None:

@@ -309,7 +309,7 @@ class Dependency:
     state: State
     #: What it produced. Reading it raises `LookupError` if it is `omitted`.
     result: Any = None
-    #: Whether the result was left out: those that come with one claim are 1 MiB at the most, and `get` has the others.
+    #: Whether the result is gone, or exceeded the claim's 1 MiB of results and couldn't be read.
     omitted: bool = False
 
 
@@ -322,7 +322,9 @@ class OmittedDependency(Dependency):
 
     def __getattr__(self, name: str) -> Any:
         if name == "result":
-            limits = f"a claim has at most 1 MiB of results (`client.get` has the others), or {REMOVAL}"
+            limits = (
+                f"a claim has at most 1 MiB of results and this client couldn't read the others (scope `read`), or {REMOVAL}"
+            )
             raise LookupError(f"the result of job {self.id} is omitted: {limits}")
         return object.__getattribute__(self, name)
 

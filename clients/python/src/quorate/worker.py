@@ -24,6 +24,7 @@ from ._background import POLL_INTERVAL
 from ._clock import monotonic
 from ._context import _current
 from ._crashes import report_if_moved
+from ._dependencies import read_omitted
 from ._django_caches import Caches, restore_caches, save_caches
 from ._failure_hooks import HookThread
 from ._failures import failure
@@ -780,6 +781,7 @@ class _WorkerRun:
             restore_caches(self._idle_caches.pop())
         try:
             try:
+                await read_omitted(job)
                 return await function(job), None
             except Exception:
                 await self._before_failure(job, begun)
