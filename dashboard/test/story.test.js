@@ -22,7 +22,7 @@ const failed = async (error) => (await cluster.get(`/work/count?state=failed&err
 
 test("three clicks retry one error group and no other", async (t) => {
   const page = await openPage(t, browser, cluster.page);
-  await page.getByRole("heading", { level: 1, name: /webhooks.*since \d\d:\d\d/ }).waitFor();
+  await page.getByRole("heading", { level: 1, name: /200 jobs of 2 queues have failed/ }).waitFor();
   assert.match(await page.locator(".errors li").first().innerText(), /^142\s+connect ECONNREFUSED.*\s+webhooks · since .*\d\d:\d\d/);
   await press(page, "Retry 142…");
   await see(page, /queue retry --state failed --error-group \w+ --all/);

@@ -25,12 +25,14 @@ use crate::cli::{
 };
 
 const EXAMPLES: &str = "\
-Examples:
-  queue add --payload '{\"n\": 1}'                add a job and print its id
-  queue run -- make test                        run a command as a job and exit with its status
 Exit codes: 0 ok, 1 failed, 2 usage error, 3 not found, 4 conflict or lost lease, 5 unavailable or
 timed out, 6 denied, 7 the awaited job didn't complete, 8 nothing to claim, 9 the job was released,
-10 a wait timed out, 130 interrupted.";
+10 a wait timed out, 130 interrupted.
+To begin:
+  queue serve                       start a server on this machine
+  queue add --payload '{\"n\": 1}'    add a job, and print its id
+  queue worker -- cat               run a command for each job
+  queue get ID                      show a job and its result";
 
 /// Returns the text of `queue --version`. Nodes of different builds can form a cluster if their log versions
 /// match.

@@ -44,8 +44,8 @@ fn a_bad_line_is_named_and_what_was_acknowledged_is_counted() {
     let said = user.queue(&["add", "--file", &file, "--import-id", "imp"]);
     assert_eq!(said.code, Some(1), "{}", said.stderr);
     assert!(said.stderr.contains("line 1201: `priority`"), "{}", said.stderr);
-    assert!(said.stderr.contains("1200 jobs acknowledged"), "{}", said.stderr);
-    assert_eq!(said.stdout.lines().count(), 1200);
+    assert!(said.stderr.contains("1000 jobs acknowledged"), "{}", said.stderr);
+    assert_eq!(said.stdout.lines().count(), 1000);
     user.write("jobs.ndjson", &format!("{}{{\"priority\": 90}}\n", lines(1200)));
     user.queue(&["add", "--file", &file, "--import-id", "imp"]).with_code(0);
     let status = user.queue(&["status"]).with_code(0);
@@ -278,7 +278,7 @@ fn a_file_without_jobs_says_so() {
     ] {
         user.write(name, text);
         let note = user.queue(&["add", "--file", name]).stderr(0);
-        assert!(note.starts_with(&format!("note: {name} has no jobs")), "{note}");
+        assert!(note.contains(&format!("note: {name} has no jobs")), "{note}");
     }
     assert_eq!(user.queue(&["add", "--file", "-"]).stderr(0), "note: stdin has no jobs");
     // Without a table's name, a single line may be any text.
@@ -297,8 +297,14 @@ fn the_named_queue_is_the_default_for_jobs_that_name_none() {
     assert_eq!(payloads(&user, "default"), [("a-3".to_owned(), json!({"n": 2}))]);
     user.write("jobs.json", "{\"n\": 3}\n{\"priority\": 900}\n");
     let said = user.queue(&["add", "--queue", "sms", "--file", "jobs.json", "--import-id", "b"]);
+    assert!(said.stderr.contains("No job was added"), "{said:?}");
+    user.write("jobs.json", &format!("{}{{\"priority\": 900}}\n", "{}\n".repeat(1000)));
+    let said = user.queue(&["add", "--queue", "sms", "--file", "jobs.json", "--import-id", "b"]);
     assert!(said.stderr.contains("queue add sms --file jobs.json --import-id b"), "{said:?}");
-    assert_eq!(payloads(&user, "sms"), [("b-1".to_owned(), json!({"n": 3}))]);
+    assert_eq!(user.queue(&["count", "--queue", "sms"]).with_code(0).trim(), "1000");
+    user.queue(&["add", "pdf", "--file", "jobs.csv", "--type", "t", "--priority", "9"])
+        .with_code(0);
+    assert_eq!(user.queue(&["count", "--type", "t"]).with_code(0).trim(), "2");
 }
 
 #[test]
@@ -307,7 +313,7 @@ fn a_hint_about_a_column_appears_once() {
     let (user, _server) = user_and_server();
     user.write("jobs.csv", &format!("priorty,share\n{}2,a\n,b\n", "1,\n".repeat(1100)));
     let said = user.queue(&["add", "--file", "jobs.csv"]);
-    let hints: Vec<_> = said.stderr.lines().collect();
+    let hints: Vec<_> = said.stderr.lines().skip(1).collect();
     assert_eq!(hints.len(), 2, "{hints:?}");
     assert!(hints[0].starts_with("hint: line 2: `priorty`"), "{hints:?}");
     assert!(hints[1].starts_with("hint: line 1102: `share`"), "{hints:?}");
@@ -324,7 +330,7 @@ fn formatted_numbers_and_a_total_get_notes_and_are_added_unchanged() {
     {
         assert!(said.stderr.contains(note), "{said:?}");
     }
-    assert_eq!(said.stderr.lines().count(), 3, "{said:?}");
+    assert_eq!(said.stderr.lines().count(), 4, "{said:?}");
     let jobs = payloads(&user, "default");
     assert_eq!(
         jobs[0].1,
@@ -332,5 +338,8 @@ fn formatted_numbers_and_a_total_get_notes_and_are_added_unchanged() {
     );
     assert_eq!(jobs[1].1, json!({"to": "TOTAL", "price": "$12.50"}));
     user.write("plain.csv", "title;price\n$9;1,5\nUp;2\nTotal Recall;3,5\n");
-    assert_eq!(user.queue(&["add", "--file", "plain.csv"]).stderr, "");
+    assert_eq!(
+        user.queue(&["add", "--file", "plain.csv"]).stderr(0),
+        "note: line 1 is the header, with the payload fields `title`, `price`"
+    );
 }

@@ -90,14 +90,17 @@ export function bulkAction(verb: Verb, target: Target) {
 }
 
 /** Retries or discards the failed jobs of an error group that meet the conditions in `query`. */
-export function groupAction(verb: "retry" | "discard", { count, example, work_id }: ErrorGroup, query: URLSearchParams): Action {
+export function groupAction(verb: "retry" | "discard", group: ErrorGroup, query: URLSearchParams): Action {
+  const { count, example, error, label = error, work_id } = group;
+  const differs = firstLine(label) !== firstLine(example) && firstLine(label).includes("#");
+  const differences = differs ? " Their errors differ where # stands, and all of them are included." : "";
   const action = bulkAction(verb, matching(query, count));
   const hasTrial = verb === "retry" && count > 1;
   const trial = hasTrial ? { workId: work_id, button: `Retry the other ${number(count - 1)}` } : undefined;
   return {
     ...action,
     label: hasTrial ? `Retry ${number(count)}…` : action.label,
-    confirm: { ...action.confirm, error: firstLine(example), trial },
+    confirm: { ...action.confirm, text: action.confirm.text + differences, error: firstLine(label), trial },
   };
 }
 

@@ -264,6 +264,7 @@ export type ErrorGroup = {
   example: string;
   first_at_ms: number;
   id: ErrorGroupId;
+  label?: string;
   last_at_ms: number;
   queues: Record<string, number>;
   work_id: JobId;
@@ -790,6 +791,7 @@ export type SavedResponse = {
   read_only?: boolean;
   restarts?: number;
   rev: Rev;
+  started?: Array<StepName>;
   step_attempts?: number;
   steps: Record<string, unknown>;
   waits: Record<string, SavedWait>;

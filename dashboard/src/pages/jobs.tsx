@@ -80,13 +80,15 @@ export function JobsPage() {
   const states = statesOf(query);
   const total = countOf(states, isRetrying ? retries : counts);
   const jobs = data?.items ?? [];
+  const hasGroup = !problem && query.has("error_group");
+  const group = useLive("GET /work/errors", { ...parametersOf(query), ...STALE }, { everyMs: 4_000, isEnabled: hasGroup }).data?.errors[0];
   return (
     <>
       <Header title="Jobs">
         <ActionButton action={addJob(query.get("queue") ?? undefined)} />
       </Header>
       <div class="job-list">
-        <FilterBar query={query} text={typed} groupExample={firstLine(jobs[0]?.error ?? "")} />
+        <FilterBar query={query} text={typed} groupLabel={firstLine((states.length > 0 && group?.label) || group?.error || "")} />
         <nav class="tabs" aria-label="States">
           {TABS.map((tab) => {
             const count = countOf(tab.states, tab.retrying ? retries : counts);

@@ -43,6 +43,10 @@ export function Overview({ status }: { status: NodeStatus }) {
       <div class="troubles">
         {worst && !isAboutFailedJobs(worst) && <Remedy trouble={worst} />}
         {!status.troubles?.some(mayHaveLostJobs) && <RecentChange changes={changes} />}
+      </div>
+      <Totals counts={work.by_status} />
+      <Throughput history={history} markers={markers} />
+      <div class="troubles">
         <ErrorGroups limit={5} firstQueue={worst?.subject} />
         {others
           .filter((trouble) => !isAboutFailedJobs(trouble))
@@ -51,8 +55,6 @@ export function Overview({ status }: { status: NodeStatus }) {
           ))}
         <OpenWarning />
       </div>
-      <Totals counts={work.by_status} />
-      <Throughput history={history} markers={markers} />
       <Panel
         title="Queues"
         side={
@@ -86,7 +88,7 @@ function Headline({ status: { headline, summary, troubles: [worst] = [] } }: { s
       </span>
       <div>
         <h1 tabIndex={-1}>
-          {headline} {worst && <Since trouble={worst} />}
+          {headline} {worst && worst.headline === headline && <Since trouble={worst} />}
         </h1>
         <p class="soft">{summary}</p>
         <p class="hidden" role="status">

@@ -50,7 +50,7 @@ export function ErrorGroups({ conditions = {}, limit, firstQueue = "" }: { condi
 }
 
 function Group({ group, conditions }: { group: ErrorGroup; conditions: Conditions }) {
-  const { count, example, work_id, first_at_ms, last_at_ms } = group;
+  const { count, error, label = error, work_id, first_at_ms, last_at_ms } = group;
   const query = groupQuery(group, conditions);
   const queues = conditions.queue ? [] : Object.keys(group.queues ?? {});
   const tasks = Object.entries(group.work_types ?? {})
@@ -69,7 +69,7 @@ function Group({ group, conditions }: { group: ErrorGroup; conditions: Condition
               {tasks.length > 2 && ", …"}{" "}
             </b>
           )}
-          {firstLine(example) || "No error message"}
+          {firstLine(label) || "No error message"}
         </a>
         <p class="soft">
           {queues.slice(0, 3).map((queue) => (

@@ -22,11 +22,11 @@ interface Props {
   query: URLSearchParams;
   /** The text in the field, which isn't part of `query` yet. */
   text: Signal<string>;
-  /** An error of the selected error group, which says more than the group's id. */
-  groupExample: string | undefined;
+  /** The label of the selected error group, which says more than the group's id. */
+  groupLabel: string | undefined;
 }
 
-export function FilterBar({ query, text, groupExample }: Props) {
+export function FilterBar({ query, text, groupLabel }: Props) {
   const input = useRef<HTMLInputElement>(null);
   const problem = useSignal("");
   const isOpen = useSignal(false);
@@ -35,7 +35,7 @@ export function FilterBar({ query, text, groupExample }: Props) {
 
   function describe([key, value]: [string, string]) {
     const name = CONDITIONS.find((condition) => condition.key === key)?.word ?? key;
-    return { name, shown: key.endsWith("_ms") && isTime(value) ? time(Number(value)) : (key === "error_group" && groupExample) || value };
+    return { name, shown: key.endsWith("_ms") && isTime(value) ? time(Number(value)) : (key === "error_group" && groupLabel) || value };
   }
 
   function setText(next: string) {
@@ -88,6 +88,8 @@ export function FilterBar({ query, text, groupExample }: Props) {
       help: condition.help,
       run: () => add([[condition.key, search]]),
     }));
+    // The first suggestion is the default. Only failed jobs are usually looked for by their error.
+    if (/[@=]|": ?/.test(search) || !query.getAll("state").includes("failed")) searches.reverse();
     return [...words, ...searches, { title: search, help: "open the job with this id", run: () => navigate(href("jobs", search)) }];
   }
 

@@ -74,13 +74,13 @@ impl ChildItems {
         let mut spool = BufWriter::new(temporary_file().map_err(cannot_spool)?);
         let (mut bounds, mut lines, mut total) = (vec![0], Vec::new(), 0);
         let (mut hash, mut hints) = (Sha256::new(), HintPrinter::default());
-        let (mut queue, mut text) = (defaults.queue.clone(), Vec::new());
+        let (mut queue, mut text) = (defaults.job.queue.clone(), Vec::new());
         while let Some(ParsedJob { mut job, line, .. }) = jobs.next()? {
+            defaults.apply(&mut job);
             if let Some(reason) = problem(&job, total) {
                 return Err(ImportError::Bad { line, reason }.into());
             }
             hints.check(&job, line, progress);
-            defaults.apply(&mut job);
             let work_type = job.work_type.as_ref().map_or(NAME_DEFAULT, WorkType::as_str);
             for part in [work_type, "\n", job.payload.as_deref().map_or("{}", RawValue::get), "\n"]
             {

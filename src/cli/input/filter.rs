@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// Conditions on jobs; a job has to meet all of them.
-#[derive(Debug, Clone, Default, Args)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 #[group(id = "filter", multiple = true)]
 #[command(next_help_heading = "Which jobs")]
 pub(crate) struct FilterArgs {
@@ -35,7 +35,7 @@ pub(crate) struct FilterArgs {
     /// Select jobs whose error belongs to this group; `queue errors` shows the groups.
     #[arg(long, value_name = "ID", value_parser = group)]
     error_group: Option<ErrorGroupId>,
-    /// Select jobs whose payload contains this text; case-insensitive.
+    /// Select jobs whose payload contains this text, or a field such as `order=7`; case-insensitive.
     #[arg(long, value_name = "TEXT")]
     text: Option<String>,
     /// Select jobs added before this time: `2h` (ago), `03:00`, `2026-12-21 03:00`.

@@ -10,6 +10,7 @@ mod layout;
 mod parsed_job;
 mod rows;
 mod sheet;
+mod titles;
 
 use std::{
     collections::BTreeSet,
@@ -28,7 +29,6 @@ use crate::{
         output::{report::print_stderr, times::now_ms},
     },
     client::ClientError,
-    queue::QueueName,
     wire::AddRequest,
 };
 
@@ -40,16 +40,45 @@ const HINTS_MAX: usize = 10;
 /// The values for jobs that don't have their own.
 #[derive(Clone, Default)]
 pub(crate) struct JobDefaults {
-    pub(crate) queue: Option<QueueName>,
-    /// Whether a queue that a job creates is private.
-    pub(crate) is_private: bool,
+    pub(crate) job: AddRequest,
+    /// How long a job is retried, which depends on its own backoff.
+    pub(crate) retry_for: Option<std::time::Duration>,
 }
 
 impl JobDefaults {
+    /// The length of the defaults as JSON, apart from those for the queue.
+    pub(crate) fn option_bytes(&self) -> usize {
+        let options = AddRequest { queue: None, private: None, payload: None, ..self.job.clone() };
+        serde_json::to_vec(&options).map_or(0, |it| it.len() - "{}".len())
+    }
+
     /// Fills in the values that the job lacks.
     pub(crate) fn apply(&self, job: &mut AddRequest) {
-        job.queue = job.queue.take().or_else(|| self.queue.clone());
-        job.private = job.private.or(self.is_private.then_some(true));
+        let all = &self.job;
+        macro_rules! fill {
+            ($($field:ident)*) => { $(job.$field = job.$field.take().or_else(|| all.$field.clone());)* };
+        }
+        if job.run_at_ms.is_none() {
+            fill!(delay_ms);
+        }
+        if job.max_attempts.is_none() {
+            if let Some((duration, backoff)) = self.retry_for.zip(job.backoff) {
+                let attempts = backoff.attempts_within(duration);
+                job.max_attempts = attempts.or(Some(queue::MAX_ATTEMPTS_MAX));
+            }
+            fill!(max_attempts backoff);
+        }
+        if job.depends_on.is_empty() {
+            job.depends_on.clone_from(&all.depends_on);
+            fill!(depends_min);
+        }
+        fill!(payload queue work_type priority lease_ms expires_in_ms group run_max_ms share private);
+        for (name, need) in &all.needs {
+            job.needs.entry(name.clone()).or_insert_with(|| need.clone());
+        }
+        for (key, value) in &all.tags {
+            job.tags.entry(key.clone()).or_insert_with(|| value.clone());
+        }
     }
 }
 
@@ -138,7 +167,12 @@ pub(crate) fn jobs_of(
 ) -> Result<JobReader, ImportError> {
     let decoded =
         |source| DecodingReader::new(source).map_err(|error| ImportError::of_io(1, error));
-    let mut jobs = JobReader::of(Box::new(decoded(Box::new(source) as Source)?), file)?;
+    let mut skipped = Vec::new();
+    let text = Box::new(decoded(Box::new(source) as Source)?);
+    let mut jobs = JobReader::of(text, file, &mut skipped)?;
+    for text in &skipped {
+        note(text, progress);
+    }
     if let JobReader::Sheet(sheet) = &mut jobs
         && file != Path::new("-")
         && file.is_file()

@@ -117,16 +117,13 @@ pub(crate) struct AddArgs {
           num_args = 0..=1, require_equals = true, default_missing_value = get::FOREVER)]
     wait: Option<Duration>,
     /// Add the jobs in this file (`-`: stdin): JSON objects with the fields of `POST /work/add`, or a table
-    /// with a header (CSV, TSV).
-    #[arg(long, value_name = "FILE", conflicts_with_all =
-          ["payload", "work_type", "id", "priority", "delay", "lease", "max_attempts",
-           "expires_in", "after", "group", "tag", "need", "after_min", "run_max", "share",
-           "unique", "on_duplicate", "retry_for"])]
+    /// with a header (CSV, TSV). Flags such as `--type` are defaults for its jobs.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["payload", "id", "unique", "on_duplicate"])]
     file: Option<PathBuf>,
     /// With `--file`: add the jobs as a batch with this id, which `--wait`, `--after`, `queue children`, `retry` and
     /// `cancel` treat as one job. Checks the whole file first. Repeat the command to continue an interrupted add.
     #[arg(long, value_name = "ID", requires = "file", value_parser = JobId::parse,
-          conflicts_with_all = ["import_id", "in_flight"])]
+          conflicts_with_all = ["import_id", "in_flight", "after", "after_min", "group"])]
     batch: Option<JobId>,
     /// With `--file`: give jobs without a `work_id` the id `IMPORT-LINE`. To continue an interrupted import
     /// without duplicates, repeat its import id [default: a new id].
@@ -147,25 +144,23 @@ fn unique_key(text: &str) -> Result<String, String> {
 }
 
 impl AddArgs {
-    pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
-        if let Some(file) = self.file {
-            let defaults =
-                JobDefaults { queue: self.queue.or(self.named_queue), is_private: self.private };
-            if let Some(id) = self.batch {
+    pub(crate) async fn run(mut self, session: &Session) -> Result<Exit, Failure> {
+        if let Some(file) = self.file.take() {
+            let (batch, import_id) = (self.batch.take(), self.import_id.take());
+            let (wait, in_flight) = (self.wait, usize::from(self.in_flight));
+            let defaults = JobDefaults { retry_for: self.job.retry_for, job: self.request()? };
+            if let Some(id) = batch {
                 let items = ChildItems::read(&file, defaults, true).await?.into();
-                return JobBatch { session, id, items }.run(self.wait).await;
+                return JobBatch { session, id, items }.run(wait).await;
             }
-            if self.wait.is_some() {
+            if wait.is_some() {
                 return Err(Failure::usage("to wait for the jobs of --file, add --batch ID"));
             }
-            let import = import::Import::new(self.import_id, defaults, usize::from(self.in_flight));
-            return import.run(session, &file).await;
+            return import::Import::new(import_id, defaults, in_flight).run(session, &file).await;
         }
         // The parser waives `requires` if another flag conflicts with `--file`.
         if self.batch.is_some() {
-            return Err(Failure::usage(
-                "--batch requires --file, whose rows have the jobs' options",
-            ));
+            return Err(Failure::usage("--batch requires --file, whose rows are the jobs"));
         }
         if let Some(note) = self.missing_flag_note() {
             print_stderr(&note);

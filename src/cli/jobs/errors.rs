@@ -47,12 +47,20 @@ pub(crate) struct ErrorsArgs {
 
 impl ErrorsArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
+        // Without the same filters, a command would also take jobs that weren't shown.
+        let mut others = self.which.clone();
+        let queue = others.queue.take().or_else(|| self.of_queue.clone());
+        let filters = if others == FilterArgs::default() && self.states.is_empty() {
+            queue.map(|queue| format!(" --queue {queue}")).unwrap_or_default()
+        } else {
+            " <the same filters>".to_owned()
+        };
         let wanted =
             ListRequest { limit: self.limit, ..self.which.request(self.of_queue, self.states) };
         let response = session.client.errors(&wanted).await?;
         let note = match response.value.errors.first() {
             Some(first) => format!(
-                "To run the jobs of a group again: queue retry --error-group {} --all",
+                "To run the jobs of a group again: queue retry{filters} --error-group {} --all",
                 first.id
             ),
             None => "no errors. For jobs and steps that await a retry, see `queue list --retrying`"
@@ -89,7 +97,7 @@ fn row(group: &ErrorGroup, now_ms: u64) -> [Cell; 7] {
         from_now(group.first_at_ms, now_ms).into(),
         from_now(group.last_at_ms, now_ms).into(),
         (&group.work_id).into(),
-        Cell::filling(gist(&group.example)),
+        Cell::filling(gist(group.label.as_ref().unwrap_or(&group.error))),
     ]
 }
 

@@ -43,7 +43,7 @@ use crate::{
     client::{Answer, ClientError},
     config::Format,
     queue::JobId,
-    wire::{AddBatchRequest, AddBatchResponse, AddedItem, Code, Item},
+    wire::{AddBatchRequest, AddBatchResponse, AddRequest, AddedItem, Code, Item},
 };
 
 /// How many requests to prepare ahead.
@@ -66,6 +66,7 @@ pub(super) struct Import {
     /// The number of batches that the server has accepted, in any order.
     successes: Arc<AtomicU64>,
     started: Instant,
+    has_sent: bool,
     acknowledged: u64,
     duplicates: u64,
     /// How many of the duplicates were merged into another job because of `unique`.
@@ -106,6 +107,7 @@ impl Import {
             in_flight_max,
             successes: Arc::default(),
             started: Instant::now(),
+            has_sent: false,
             acknowledged: 0,
             duplicates: 0,
             merged: 0,
@@ -135,7 +137,7 @@ impl Import {
     async fn send_all(
         &mut self,
         session: &Session,
-        mut batches: mpsc::Receiver<(Batch, Option<ImportError>)>,
+        mut batches: mpsc::Receiver<Result<Batch, ImportError>>,
         progress: &ProgressBar,
     ) -> Result<(), Failure> {
         let mut under_way: VecDeque<SentBatch> = VecDeque::new();
@@ -146,6 +148,7 @@ impl Import {
                 && let Some(batch) = next.take_if(|next| self.has_slot_for(next, under_way.len()))
             {
                 self.print_hints(&batch, progress);
+                self.has_sent = true;
                 under_way.push_back(send(session, batch, Arc::clone(&self.successes)));
             }
             tokio::select! {
@@ -154,34 +157,16 @@ impl Import {
                     let taken = self.acknowledge(session, response, progress);
                     failure = failure.or(taken.err());
                 }
-                Some((batch, error)) = batches.recv(), if next.is_none() && failure.is_none() => {
-                    next = Some(batch).filter(|batch| !batch.jobs.is_empty());
-                    if let Some(error) = error {
-                        self.send_the_last(session, next.take(), &mut under_way, progress).await?;
-                        failure = Some(error.into());
+                Some(read) = batches.recv(), if next.is_none() && failure.is_none() => {
+                    // The error of an earlier line comes first.
+                    while read.is_err() && let Some(response) = oldest_response(&mut under_way).await {
+                        self.acknowledge(session, response, progress)?;
                     }
+                    next = Some(read?);
                 }
                 else => return failure.map_or(Ok(()), Err),
             }
         }
-    }
-
-    /// Sends the jobs before a bad line, after all earlier batches are acknowledged.
-    async fn send_the_last(
-        &mut self,
-        session: &Session,
-        last: Option<Batch>,
-        under_way: &mut VecDeque<SentBatch>,
-        progress: &ProgressBar,
-    ) -> Result<(), Failure> {
-        while let Some(response) = oldest_response(under_way).await {
-            self.acknowledge(session, response, progress)?;
-        }
-        if let Some(batch) = last {
-            self.print_hints(&batch, progress);
-            under_way.push_back(send(session, batch, Arc::clone(&self.successes)));
-        }
-        Ok(())
     }
 
     fn print_hints(&mut self, batch: &Batch, progress: &ProgressBar) {
@@ -261,16 +246,24 @@ impl Import {
     /// Adds to a failure how many jobs were added, and how to continue.
     fn explained(&self, failure: Failure, file: &Path) -> Failure {
         let acknowledged = self.acknowledged;
-        let queue =
-            self.defaults.queue.as_ref().map(|queue| format!(" {queue}")).unwrap_or_default();
-        let private = if self.defaults.is_private { " --private" } else { "" };
-        let go_on =
-            format!("queue add{queue}{private} --file {} --import-id {}", file.display(), self.id);
+        let AddRequest { queue, private, .. } = &self.defaults.job;
+        let go_on = if self.defaults.option_bytes() == 0 {
+            let queue = queue.as_ref().map(|queue| format!(" {queue}")).unwrap_or_default();
+            let private = private.map_or("", |_| " --private");
+            format!("run: queue add{queue}{private} --file {}", file.display())
+        } else {
+            "repeat the command with".to_owned()
+        };
+        let (added, id) = (jobs(acknowledged), &self.id);
+        let advice = if self.has_sent {
+            format!(
+                "{added} acknowledged. To add the rest without duplicates, {go_on} --import-id {id}"
+            )
+        } else {
+            "No job was added.".to_owned()
+        };
         failure
-            .map_message(|message| {
-                let added = jobs(acknowledged);
-                format!("{message}\n{added} acknowledged. To add the rest without duplicates, run: {go_on}")
-            })
+            .map_message(|message| format!("{message}\n{advice}"))
             .with("acknowledged", acknowledged)
             .with("import_id", self.id.as_str())
     }
@@ -319,7 +312,7 @@ fn read_ahead(
     import_id: &str,
     defaults: JobDefaults,
     progress: ProgressBar,
-) -> mpsc::Receiver<(Batch, Option<ImportError>)> {
+) -> mpsc::Receiver<Result<Batch, ImportError>> {
     let (sender, receiver) = mpsc::channel(BATCHES_READ_AHEAD);
     let (file, import_id) = (file.to_owned(), import_id.to_owned());
     std::thread::spawn(move || {
@@ -327,29 +320,26 @@ fn read_ahead(
             Ok(jobs) => jobs,
             Err(error) => {
                 // The receiver may be dropped already.
-                return drop(sender.blocking_send((Batch::default(), Some(error))));
+                return drop(sender.blocking_send(Err(error)));
             }
         };
         let header = jobs.header();
-        let mut reader = BatchReader::new(jobs, &import_id);
+        let mut reader = BatchReader::new(jobs, &import_id, defaults);
         let mut batches = reader.by_ref().peekable();
         if batches.peek().is_none() {
             note_no_jobs(&file, header, &progress);
         }
         let mut is_first = true;
-        while let Some((mut batch, mut error)) = batches.next() {
-            batch.jobs.iter_mut().for_each(|job| defaults.apply(job));
-            let has_failed = error.is_some();
+        while let Some(batch) = batches.next() {
+            let batch = match batch {
+                Ok(batch) => batch,
+                Err(error) => return drop(sender.blocking_send(Err(error))),
+            };
             // A file of one batch is added atomically. A pipe isn't read ahead to find out, because its writer may pause.
             let may_be_all =
                 std::mem::take(&mut is_first) && (!file.is_file() || batches.peek().is_none());
             let pieces = if may_be_all { vec![batch] } else { batch.into_pieces() };
-            for (left, piece) in (0..pieces.len()).rev().zip(pieces) {
-                if sender.blocking_send((piece, error.take_if(|_| left == 0))).is_err() {
-                    return;
-                }
-            }
-            if has_failed {
+            if pieces.into_iter().any(|piece| sender.blocking_send(Ok(piece)).is_err()) {
                 return;
             }
         }
@@ -376,6 +366,7 @@ mod tests {
     #[test]
     fn a_failed_import_says_how_far_it_came_and_how_to_go_on() {
         let import = Import {
+            has_sent: true,
             acknowledged: 1500,
             ..Import::new(Some("imp".into()), JobDefaults::default(), 4)
         };

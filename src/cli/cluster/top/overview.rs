@@ -167,7 +167,8 @@ fn headline(trouble: &Trouble, now_ms: u64, paint: Colorizer) -> String {
 }
 
 fn error(group: &ErrorGroup, now_ms: u64, columns: usize, paint: Colorizer) -> String {
-    let text = shortened(&readable(&gist(&group.example)), columns - 11);
+    let text =
+        shortened(&readable(&gist(group.label.as_ref().unwrap_or(&group.error))), columns - 11);
     let queues: Vec<&str> = group.queues.keys().map(QueueName::as_str).collect();
     let (queues, last) =
         (shortened(&queues.join(", "), 24), from_now(group.last_at_ms.min(now_ms), now_ms));

@@ -153,7 +153,7 @@ impl TypeCounts {
 }
 
 /// Returns the beginning of a cell, with invisible characters spelled out.
-fn visible(cell: &str) -> String {
+pub(super) fn visible(cell: &str) -> String {
     let mut visible = String::new();
     for letter in shortened(cell, QUOTED_MAX).chars() {
         if letter.is_ascii_graphic() {
@@ -195,6 +195,17 @@ impl Column {
 
     pub(super) fn name(&self) -> &str {
         &self.name
+    }
+
+    /// The name for a note, if the column sets a field of the job, or else if it is part of the payload.
+    pub(super) fn name_if(&self, is_of_job: bool) -> Option<String> {
+        match (&self.destination, is_of_job) {
+            (ColumnDestination::Tag, true) => Some(format!("tags.{}", visible(&self.name))),
+            (ColumnDestination::Job, true) | (ColumnDestination::Payload(_), false) => {
+                Some(visible(&self.name))
+            }
+            _ => None,
+        }
     }
 
     /// The note about odd cells that make the column text.

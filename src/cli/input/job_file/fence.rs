@@ -8,6 +8,8 @@ const DELIMITERS: [char; 4] = [',', ';', '\t', '|'];
 pub(super) struct Fence {
     /// Its line, from 1.
     pub(super) line: u64,
+    /// Whether text comes before it.
+    pub(super) is_introduced: bool,
     /// The offset of the next line.
     pub(super) end: usize,
     /// A backtick or a tilde, and how often it is repeated.
@@ -18,7 +20,7 @@ pub(super) struct Fence {
 impl Fence {
     /// Finds the fence at the beginning of a text. Only lines that can't be data may come before it.
     pub(super) fn opening(text: &str) -> Option<Self> {
-        let (mut end, mut has_title) = (0, false);
+        let (mut end, mut has_title, mut texts) = (0, false, 0);
         for (line, number) in text.split_inclusive('\n').zip(1..) {
             end += line.len();
             if let Some((mark, length)) = marks(line) {
@@ -26,11 +28,21 @@ impl Fence {
                 let next = text[end..].trim_start().lines().next().unwrap_or_default();
                 let is_fence =
                     !has_title || next.contains(DELIMITERS) || next.starts_with(['{', '[']);
-                return is_fence.then_some(Self { line: number, end, mark, length });
+                return is_fence.then_some(Self {
+                    line: number,
+                    is_introduced: texts > 0,
+                    end,
+                    mark,
+                    length,
+                });
             }
             let line = line.trim();
             let is_introduction = line.is_empty() || line.ends_with(':');
-            if line.contains('"') || (!is_introduction && line.contains(DELIMITERS)) {
+            texts += usize::from(!line.is_empty());
+            if texts > super::titles::TITLES_MAX
+                || line.contains('"')
+                || (!is_introduction && line.contains(DELIMITERS))
+            {
                 return None;
             }
             has_title |= !is_introduction;

@@ -6,7 +6,11 @@ use std::{
 };
 
 use super::{
-    error::ImportError, fence::Fence, json::ObjectReader, layout::CsvLayout, parsed_job::ParsedJob,
+    error::ImportError,
+    fence::Fence,
+    json::ObjectReader,
+    layout::{CsvLayout, ONE_PER_LINE},
+    parsed_job::ParsedJob,
     sheet::CsvJobReader,
 };
 
@@ -32,8 +36,12 @@ enum FormatHint {
 }
 
 impl JobReader {
-    /// Finds the format from the file's name, or else from the beginning of its text.
-    pub(crate) fn of(mut text: TextReader, file: &Path) -> Result<Self, ImportError> {
+    /// Finds the format from the file's name, or else from the beginning of its text. Adds a note about any text that it skips.
+    pub(crate) fn of(
+        mut text: TextReader,
+        file: &Path,
+        notes: &mut Vec<String>,
+    ) -> Result<Self, ImportError> {
         let first = {
             let beginning = text.fill_buf().map_err(|error| ImportError::of_io(1, error))?;
             let beginning = String::from_utf8_lossy(beginning);
@@ -49,6 +57,10 @@ impl JobReader {
         let beginning = String::from_utf8_lossy(&bytes).into_owned();
         let text: TextReader = Box::new(Cursor::new(bytes).chain(text));
         let (name, fence) = (name(file), Fence::opening(&beginning));
+        let introduced = fence.filter(|fence| fence.is_introduced);
+        notes.extend(
+            introduced.map(|it| format!("the text above line {} is skipped as a title", it.line)),
+        );
         let json = |text| {
             Self::Json(ObjectReader::new(text).after_line(fence.map_or(0, |fence| fence.line)))
         };
@@ -60,6 +72,7 @@ impl JobReader {
         let layout = CsvLayout::of(&beginning, is_whole);
         match layout {
             Ok(layout) if name == FormatHint::Table || layout.is_evident() => {
+                notes.extend(layout.notes());
                 Ok(Self::Sheet(CsvJobReader::new(text, layout)))
             }
             Err(problem) if name == FormatHint::Table => Err(problem),
@@ -68,8 +81,16 @@ impl JobReader {
                               rows follow";
                 Err(ImportError::Bad { line: layout.header, reason: reason.to_owned() })
             }
-            // Neither format fits, so the JSON reader reports the error.
-            Ok(_) | Err(_) => Ok(json(text)),
+            // Neither format fits. With an object in the text, the JSON reader knows best what is wrong.
+            _ if beginning.contains('{') => Ok(json(text)),
+            Err(problem) => Err(problem),
+            Ok(layout) => {
+                let reason = format!(
+                    "is neither a JSON object nor the header of a table with several columns. If it names the only column, put \
+                     `sep=,` above it, or use a file that ends in `.csv`. {ONE_PER_LINE}"
+                );
+                Err(ImportError::Bad { line: layout.header, reason })
+            }
         }
     }
 
@@ -106,13 +127,20 @@ fn name(file: &Path) -> FormatHint {
 }
 
 #[cfg(test)]
+mod tables;
+
+#[cfg(test)]
 mod tests {
     use super::*;
 
     /// The line and the payload of each job, or the error.
-    fn read(name: &str, text: &str) -> Result<Vec<String>, String> {
+    pub(super) fn read(name: &str, text: &str) -> Result<Vec<String>, String> {
         let read = || -> Result<Vec<String>, ImportError> {
-            let mut jobs = JobReader::of(Box::new(Cursor::new(text.to_owned())), Path::new(name))?;
+            let mut jobs = JobReader::of(
+                Box::new(Cursor::new(text.to_owned())),
+                Path::new(name),
+                &mut Vec::new(),
+            )?;
             let mut found = Vec::new();
             while let Some(ParsedJob { line, job, .. }) = jobs.next()? {
                 found.push(format!("{line} {}", job.payload.unwrap().get()));

@@ -6,16 +6,20 @@
 use std::io::BufRead;
 
 use super::{
-    cells::{Column, TypeCounts},
+    cells::{Column, TypeCounts, visible},
     error::ImportError,
     fence::Fence,
     rows::{Row, RowReader},
+    titles::{Titles, data_in},
 };
 
 /// The delimiters that programs use.
 const DELIMITERS: &[u8] = b",;\t|";
 /// How many rows are examined.
 const ROWS_MAX: usize = 1000;
+/// How to add a list that has no header.
+pub(super) const ONE_PER_LINE: &str =
+    "To add one job per line, run: jq -Rc '{payload: .}' FILE | queue add QUEUE --file -";
 
 /// A table's layout.
 #[derive(Debug)]
@@ -30,6 +34,10 @@ pub(super) struct CsvLayout {
     pub(super) columns: Vec<Column>,
     /// Whether it has rows below the header.
     pub(super) has_rows: bool,
+    /// Whether a line names the delimiter.
+    is_declared: bool,
+    /// The rows above the header.
+    titles: Vec<Row>,
 }
 
 impl CsvLayout {
@@ -37,13 +45,18 @@ impl CsvLayout {
     pub(super) fn of(beginning: &str, is_whole: bool) -> Result<Self, ImportError> {
         let fence = Fence::opening(beginning);
         let named = named_delimiter(&beginning[fence.map_or(0, |fence| fence.end)..]);
-        let skipped = fence.map_or(0, |fence| fence.line) + u64::from(named.is_some());
         let (delimiter, rows) = match named {
             Some(delimiter) => (delimiter, first_rows(beginning, delimiter, fence, is_whole)?),
             None => delimiter_of(beginning, fence, is_whole)?,
         };
-        let rows: Vec<Row> = rows.into_iter().filter(|row| row.line > skipped).collect();
-        let (header, rows) = header_of(&rows)?;
+        let skipped = fence.map_or(0, |fence| fence.line) + u64::from(named.is_some());
+        let mut titles: Vec<Row> = rows.into_iter().filter(|row| row.line > skipped).collect();
+        let found = Titles::of(&titles);
+        if named.is_none() {
+            found.check(&titles, delimiter)?;
+        }
+        let rows = titles.split_off(found.count);
+        let (header, rows) = header_of(&rows, named.is_some())?;
         let columns = header.cells.iter().enumerate().map(|(position, name)| {
             let mut cells = TypeCounts::default();
             let given = rows.iter().filter_map(|row| Some((row.cells.get(position)?, row.line)));
@@ -56,12 +69,28 @@ impl CsvLayout {
         if let Some(reason) = problem {
             return Err(ImportError::Bad { line: header.line, reason });
         }
-        Ok(Self { delimiter, fence, header: header.line, columns, has_rows: !rows.is_empty() })
+        let (has_rows, is_declared) = (!rows.is_empty(), named.is_some());
+        Ok(Self { delimiter, fence, header: header.line, columns, has_rows, is_declared, titles })
     }
 
-    /// Whether it has several columns and rows below the header, which no other text has.
+    /// Whether it has rows below the header, and several columns or a line `sep=`, which no other text has.
     pub(super) fn is_evident(&self) -> bool {
-        self.columns.len() > 1 && self.has_rows
+        (self.columns.len() > 1 || self.is_declared) && self.has_rows
+    }
+
+    /// Names each line that isn't a job, and says what becomes of the columns.
+    pub(super) fn notes(&self) -> impl Iterator<Item = String> {
+        let titles = self.titles.iter().map(|row| {
+            format!("line {} is skipped as a title: `{}`", row.line, visible(&row.cells.concat()))
+        });
+        let groups = [(false, "payload fields"), (true, "job fields")];
+        let groups = groups.into_iter().filter_map(|(is_of_job, what)| {
+            let names: Vec<_> =
+                self.columns.iter().filter_map(|it| it.name_if(is_of_job)).collect();
+            (!names.is_empty()).then(|| format!("the {what} `{}`", names.join("`, `")))
+        });
+        let groups = groups.collect::<Vec<_>>().join(", and ");
+        titles.chain([format!("line {} is the header, with {groups}", self.header)])
     }
 
     /// Reads the whole table to find the types of its columns.
@@ -96,15 +125,22 @@ fn delimiter_of(
     is_whole: bool,
 ) -> Result<(u8, Vec<Row>), ImportError> {
     let mut problem = None;
-    let mut found: Vec<(usize, u8, Vec<Row>)> = Vec::new();
+    let mut readings = Vec::new();
     for delimiter in DELIMITERS {
         match first_rows(beginning, *delimiter, fence, is_whole) {
-            Ok(rows) => found.push((alike(&rows), *delimiter, rows)),
+            Ok(rows) => readings.push((Titles::of(&rows).count, *delimiter, rows)),
             Err(error) => problem = problem.or(Some(error)),
         }
     }
-    let most = found.iter().map(|(alike, ..)| *alike).max().unwrap_or(0);
-    let is_ambiguous = most > 0 && found.iter().filter(|(alike, ..)| *alike == most).count() > 1;
+    let tables = readings.iter().filter(|(titles, _, rows)| fit(&rows[*titles..], false).is_some());
+    let fewest = tables.map(|(titles, ..)| *titles).min();
+    let found = readings.into_iter().map(|(titles, delimiter, rows)| {
+        (fit(&rows[titles..], Some(titles) == fewest), delimiter, rows)
+    });
+    let found: Vec<_> = found.collect();
+    let most = found.iter().map(|(alike, ..)| *alike).max().flatten();
+    let is_ambiguous =
+        most.is_some() && found.iter().filter(|(alike, ..)| *alike == most).count() > 1;
     if is_ambiguous {
         let candidates = found.iter().filter(|(alike, ..)| *alike == most);
         let names: Vec<String> = candidates.map(|(_, delimiter, _)| name_of(*delimiter)).collect();
@@ -117,7 +153,7 @@ fn delimiter_of(
     let best = found.into_iter().find(|(alike, ..)| *alike == most);
     match (best, problem) {
         (Some((_, delimiter, rows)), None) => Ok((delimiter, rows)),
-        (Some((alike, delimiter, rows)), Some(_)) if alike > 0 => Ok((delimiter, rows)),
+        (Some((alike, delimiter, rows)), Some(_)) if alike.is_some() => Ok((delimiter, rows)),
         (_, Some(problem)) => Err(problem),
         (None, None) => Ok((b',', vec![])),
     }
@@ -130,11 +166,14 @@ fn name_of(delimiter: u8) -> String {
     }
 }
 
-/// Returns how many rows have the most common number of cells; 0 if that number is one.
-fn alike(rows: &[Row]) -> usize {
+/// How well a delimiter splits a header and its rows, `None` if into one column: whether they have the fewest titles and all the
+/// same width, and how many have the most common width.
+fn fit(rows: &[Row], has_fewest_titles: bool) -> Option<(bool, usize)> {
+    let width = rows.first().map(|header| header.cells.len()).filter(|width| *width > 1)?;
     let of_width = |width| rows.iter().filter(|row| row.cells.len() == width).count();
     let widths = rows.iter().map(|row| row.cells.len()).filter(|width| *width > 1);
-    widths.map(of_width).max().unwrap_or(0)
+    let is_regular = rows.len() > 1 && of_width(width) == rows.len();
+    Some((is_regular && has_fewest_titles, widths.map(of_width).max()?))
 }
 
 /// Returns the first rows, without the last one if it may be cut off.
@@ -162,19 +201,16 @@ fn first_rows(
     Ok(read)
 }
 
-/// Finds the header and the rows below it. Skips a title, which is the only cell in its row.
-fn header_of(rows: &[Row]) -> Result<(&Row, &[Row]), ImportError> {
-    let filled = |row: &Row| row.cells.iter().filter(|cell| !cell.is_empty()).count();
-    let is_wide = rows.iter().any(|row| filled(row) > 1);
-    let position = rows.iter().position(|row| !is_wide || filled(row) > 1);
-    let Some((header, below)) = position.and_then(|position| rows[position..].split_first()) else {
+/// Checks the header, which is the first row, against the rows below it. Below `sep=`, it may resemble them.
+fn header_of(rows: &[Row], is_declared: bool) -> Result<(&Row, &[Row]), ImportError> {
+    let Some((header, below)) = rows.split_first() else {
         let reason = "found no jobs: the table has no header with column names".to_owned();
         return Err(ImportError::Bad { line: 1, reason });
     };
     let bad = |line, reason| Err(ImportError::Bad { line, reason });
-    if let Some(cell) = header.cells.iter().find(|cell| is_no_name(cell)) {
+    if let Some(cell) = data_in(header, below.first().filter(|_| !is_declared)) {
         let reason = format!(
-            "`{cell}` isn't a column name: the first row has to name all columns, such as `queue,to,amount`"
+            "`{cell}` isn't a column name: the first row has to name all columns, such as `queue,to,amount`. If it does, rename this one. {ONE_PER_LINE}"
         );
         return bad(header.line, reason);
     }
@@ -198,13 +234,6 @@ pub(super) fn unnamed(position: usize, cell: &str, header: u64) -> String {
          delimiter, put the cell in quotes; if line {header} is a title, remove it",
         position + 1
     )
-}
-
-/// Whether a cell looks like data rather than a column name.
-fn is_no_name(cell: &str) -> bool {
-    let is_numeric =
-        cell.contains(|c: char| c.is_ascii_digit()) && !cell.contains(char::is_alphabetic);
-    is_numeric || cell.contains(['@', '{', '}'])
 }
 
 #[cfg(test)]

@@ -16,6 +16,8 @@ pub(super) struct Row {
     pub(super) bytes: usize,
     /// Its cells, without surrounding spaces unless those are in quotes.
     pub(super) cells: Vec<String>,
+    /// Whether a space comes before a cell.
+    pub(super) has_spaces: bool,
 }
 
 /// Reads the rows. Skips empty rows and rows with only empty cells.
@@ -123,7 +125,9 @@ impl<R: BufRead> RowReader<R> {
                     row.cells.push(text(&cell, at));
                     return Ok(Some(row));
                 }
-                (CellParseState::Start | CellParseState::Quote, b' ' | b'\t') => {}
+                (CellParseState::Start | CellParseState::Quote, b' ' | b'\t') => {
+                    row.has_spaces = true;
+                }
                 (CellParseState::Start, b'"') => {
                     (at, quoted_since) = (CellParseState::Quoted, self.line);
                     self.has_quotes = true;

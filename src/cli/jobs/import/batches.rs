@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::{
-    cli::input::job_file::{ImportError, JobReader, ParsedJob, REQUEST_BYTES},
+    cli::input::job_file::{ImportError, JobDefaults, JobReader, ParsedJob, REQUEST_BYTES},
     queue::{JobId, OnDuplicate},
     wire::{AddRequest, BATCH_DEPENDENCIES_MAX, BATCH_ITEMS_MAX},
 };
@@ -81,14 +81,23 @@ impl Batch {
 pub(super) struct BatchReader {
     pub(super) jobs: JobReader,
     import_id: String,
+    /// The defaults, and the most bytes that they add to a job.
+    defaults: (JobDefaults, usize),
     /// A job that didn't fit into the previous batch.
     left_over: Option<ParsedJob>,
     is_over: bool,
 }
 
 impl BatchReader {
-    pub(super) fn new(jobs: JobReader, import_id: &str) -> Self {
-        Self { jobs, import_id: import_id.into(), left_over: None, is_over: false }
+    pub(super) fn new(jobs: JobReader, import_id: &str, defaults: JobDefaults) -> Self {
+        let bytes = defaults.option_bytes();
+        Self {
+            jobs,
+            import_id: import_id.into(),
+            defaults: (defaults, bytes),
+            left_over: None,
+            is_over: false,
+        }
     }
 
     fn next_job(&mut self) -> Result<Option<ParsedJob>, ImportError> {
@@ -96,6 +105,8 @@ impl BatchReader {
         if found.job.work_id.is_none() {
             found.job.work_id = Some(self.id_of(&found)?);
         }
+        self.defaults.0.apply(&mut found.job);
+        found.bytes += self.defaults.1;
         Ok(Some(found))
     }
 
@@ -126,9 +137,9 @@ impl BatchReader {
     }
 }
 
-/// Returns the valid jobs before a bad line first.
+/// A batch with a bad line is dropped, so that a small file adds all of its jobs or none.
 impl Iterator for BatchReader {
-    type Item = (Batch, Option<ImportError>);
+    type Item = Result<Batch, ImportError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.is_over {
@@ -137,7 +148,7 @@ impl Iterator for BatchReader {
         let mut batch = Batch::default();
         let error = self.fill(&mut batch).err();
         self.is_over = error.is_some() || batch.jobs.is_empty();
-        (error.is_some() || !batch.jobs.is_empty()).then_some((batch, error))
+        error.map(Err).or_else(|| (!self.is_over).then_some(Ok(batch)))
     }
 }
 
@@ -151,11 +162,12 @@ mod tests {
     use super::*;
 
     fn of(text: impl BufRead + Send + 'static) -> BatchReader {
-        BatchReader::new(JobReader::of(Box::new(text), Path::new("-")).unwrap(), "imp")
+        let jobs = JobReader::of(Box::new(text), Path::new("-"), &mut Vec::new()).unwrap();
+        BatchReader::new(jobs, "imp", JobDefaults::default())
     }
 
-    fn batches(text: &str) -> Vec<(Batch, Option<ImportError>)> {
-        of(Cursor::new(text.to_owned())).collect()
+    fn batches(text: &str) -> Vec<Batch> {
+        of(Cursor::new(text.to_owned())).map(Result::unwrap).collect()
     }
 
     #[test]
@@ -165,8 +177,7 @@ mod tests {
         for _ in 0..2 {
             let read = batches(text);
             assert_eq!(read.len(), 1);
-            let (batch, error) = &read[0];
-            assert!(error.is_none());
+            let batch = &read[0];
             let ids: Vec<_> =
                 batch.jobs.iter().map(|job| job.work_id.as_ref().unwrap().as_str()).collect();
             assert_eq!(ids, ["imp-1", "mine", "imp-4"]);
@@ -178,25 +189,34 @@ mod tests {
     #[test]
     fn jobs_of_one_line_have_ids_of_their_own() {
         let read = batches("[{},{},\n{},{}]");
-        let ids = read[0].0.jobs.iter().map(|job| job.work_id.as_ref().unwrap().as_str());
+        let ids = read[0].jobs.iter().map(|job| job.work_id.as_ref().unwrap().as_str());
         assert_eq!(ids.collect::<Vec<_>>(), ["imp-1", "imp-1.2", "imp-2", "imp-2.2"]);
-        assert_eq!(read[0].0.lines, [1, 1, 2, 2]);
+        assert_eq!(read[0].lines, [1, 1, 2, 2]);
     }
 
     #[test]
-    fn a_bad_line_is_named_and_the_good_ones_before_it_are_kept() {
-        let read = batches("{}\n{}\n{\"priority\": 101}\n{}\n");
-        assert_eq!(read.len(), 1);
-        assert_eq!(read[0].0.jobs.len(), 2);
-        let error = read[0].1.as_ref().unwrap().to_string();
+    fn a_bad_line_is_named_and_its_batch_is_dropped() {
+        let first =
+            |text: &'static str| of(text.as_bytes()).next().unwrap().unwrap_err().to_string();
+        let error = first("{}\n{}\n{\"priority\": 101}\n{}\n");
         assert!(error.starts_with("line 3: ") && error.contains("priority"), "{error}");
-        let error = batches("\n{\"a\": }\n")[0].1.as_ref().unwrap().to_string();
-        assert!(error.starts_with("line 2: "), "{error}");
+        assert!(first("\n{\"a\": }\n").starts_with("line 2: "));
+    }
+
+    #[test]
+    fn flags_fill_in_only_what_a_job_lacks() {
+        let parse = |json: &str| AddRequest::parse(json.as_bytes()).unwrap();
+        let flags = r#"{"work_type":"t","priority":9,"delay_ms":5,"tags":{"a":"1","b":"1"}}"#;
+        let mut job =
+            parse(r#"{"payload":1,"priority":2,"run_at_ms":4102444800000,"tags":{"a":"2"}}"#);
+        JobDefaults { job: parse(flags), retry_for: None }.apply(&mut job);
+        let filled = r#"{"payload":1,"work_type":"t","priority":2,"run_at_ms":4102444800000,"tags":{"a":"2","b":"1"}}"#;
+        assert_eq!(serde_json::to_string(&job).unwrap(), filled);
     }
 
     #[test]
     fn a_batch_that_waits_for_or_replaces_jobs_keeps_its_order() {
-        let must_keep_order = |text| batches(text)[0].0.must_keep_order();
+        let must_keep_order = |text| batches(text)[0].must_keep_order();
         assert!(!must_keep_order(r#"{} {"payload": 1, "unique": "k"}"#));
         assert!(must_keep_order("{}\n{\"depends_on\": [\"imp-1\"]}\n"));
         assert!(must_keep_order(r#"{"payload": 1, "group": "g"}"#));
@@ -206,7 +226,7 @@ mod tests {
     #[test]
     fn a_batch_has_at_most_1000_jobs() {
         let sizes: Vec<_> =
-            batches(&"{}\n".repeat(2001)).iter().map(|(batch, _)| batch.jobs.len()).collect();
+            batches(&"{}\n".repeat(2001)).iter().map(|batch| batch.jobs.len()).collect();
         assert_eq!(sizes, [1000, 1000, 1]);
         assert!(batches("\n\n").is_empty());
     }
@@ -215,9 +235,9 @@ mod tests {
     fn a_batch_has_at_most_4_mib_of_lines() {
         let line = format!("{{\"payload\": \"{}\"}}\n", "x".repeat(1_000_000));
         let read = batches(&line.repeat(10));
-        let sizes: Vec<_> = read.iter().map(|(batch, _)| batch.jobs.len()).collect();
+        let sizes: Vec<_> = read.iter().map(|batch| batch.jobs.len()).collect();
         assert_eq!(sizes, [4, 4, 2]);
-        let lines: Vec<u64> = read.iter().flat_map(|(batch, _)| batch.lines.clone()).collect();
+        let lines: Vec<u64> = read.iter().flat_map(|batch| batch.lines.clone()).collect();
         assert_eq!(lines, (1..=10).collect::<Vec<u64>>());
     }
 
@@ -225,7 +245,7 @@ mod tests {
     fn only_unrelated_jobs_are_sent_in_pieces() {
         let plain = format!("{{\"payload\": \"{}\"}}\n", "x".repeat(300_000)).repeat(4);
         let pieces = |field: &str| {
-            let (batch, _) = batches(&format!("{plain}{{\"payload\": 1, {field}}}")).remove(0);
+            let batch = batches(&format!("{plain}{{\"payload\": 1, {field}}}")).remove(0);
             batch.into_pieces().into_iter().map(|piece| piece.lines).collect::<Vec<_>>()
         };
         assert_eq!(pieces(r#""priority": 1"#), [vec![1, 2, 3], vec![4, 5]]);
@@ -242,9 +262,7 @@ mod tests {
     #[test]
     fn a_line_without_an_end_is_refused_before_it_fills_the_memory() {
         let mut endless = of(Cursor::new("{\"").chain(io::BufReader::new(io::repeat(b'x'))));
-        let (batch, error) = endless.next().unwrap();
-        assert!(batch.jobs.is_empty());
-        assert!(error.unwrap().to_string().contains("is longer than"));
+        assert!(endless.next().unwrap().unwrap_err().to_string().contains("is longer than"));
         assert!(endless.next().is_none());
     }
 }

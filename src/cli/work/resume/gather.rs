@@ -90,7 +90,10 @@ impl GatherArgs {
     async fn call(&self, wait: &Wait<'_>, style: OutputStyle) -> Result<Exit, Failure> {
         let (job, name) = (&wait.job, &self.name);
         // The call begins after its input has ended, so that it follows a step that writes this input.
-        let defaults = JobDefaults { queue: self.queue.clone(), is_private: false };
+        let defaults = JobDefaults {
+            job: wire::AddRequest { queue: self.queue.clone(), ..Default::default() },
+            retry_for: None,
+        };
         let items = ChildItems::read(&self.file, defaults, false).await.map_err(|failure| {
             let message = format!("`{name}` can't read its jobs: {}", failure.message());
             if failure.is("files") { failure } else { Failure::usage(message) }
