@@ -55,11 +55,15 @@ impl Titles {
     }
 }
 
-/// The number of titles above a single column: a sentence, if an empty line and a name follow it.
+/// The number of titles above a single column. Only an empty line or a leading `#` sets them off from its name.
 fn single_column_titles(rows: &[Row]) -> usize {
-    let [title, header, row, ..] = rows else { return 0 };
+    let at = rows.iter().take(TITLES_MAX).take_while(|row| words(row) > 1).count();
+    let (titles @ [.., last], [header, row, more @ ..]) = rows.split_at(at) else { return 0 };
     let is_name = is_identifier(header) && !header.cells[0].contains(char::is_numeric);
-    usize::from(words(title) > 2 && is_name && has_gap(title, header) && !has_gap(header, row))
+    let is_set_off = has_gap(last, header) && !has_gap(header, row)
+        || titles.iter().all(|it| it.cells[0].starts_with("# "));
+    let is_clear = at == 1 && words(last) > 2 || data_in(row, more.first()).is_some();
+    if is_name && is_set_off && is_clear { at } else { 0 }
 }
 
 fn words(row: &Row) -> usize {

@@ -59,6 +59,8 @@ fn uneven_tables_keep_their_rows() {
             4,
         ),
         ("note\ncall ann\ncall bob\n\nbuy milk; eggs\n", 3),
+        ("Our report\n\nurl\nhttp://a\nhttp://b\n", 2),
+        ("# Exported: today\n# Source: shop\nto\na@example.org\n", 1),
         ("Customer ID\n\nA17\nA18\n", 2),
     ] {
         assert_eq!(read("a.csv", text).map(|it| it.len()), Ok(jobs), "{text:?}");
