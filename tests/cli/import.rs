@@ -339,7 +339,7 @@ fn formatted_numbers_and_a_total_get_notes_and_are_added_unchanged() {
     assert_eq!(jobs[1].1, json!({"to": "TOTAL", "price": "$12.50"}));
     user.write("plain.csv", "title;price\n$9;1,5\nUp;2\nTotal Recall;3,5\n");
     assert_eq!(
-        user.queue(&["add", "--file", "plain.csv"]).stderr(0),
+        user.queue(&["add", "--file", "plain.csv"]).stderr.trim_end(),
         "note: line 1 is the header, with the payload fields `title`, `price`"
     );
 }

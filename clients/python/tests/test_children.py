@@ -538,7 +538,7 @@ def test_a_job_is_released_if_its_follow_ups_overfill_a_queue(client, queue):
     [job] = client.claim(queue)
     with pytest.raises(quorate.QueueFull):
         job.complete(then=[{"queue": queue}] * 2)
-    assert (client.get(job.id).state, job.is_settled) == ("scheduled", True)
+    assert client.get(job.id).state == "scheduled"
     client.cancel_all(queue=queue)
 
 

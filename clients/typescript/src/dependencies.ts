@@ -1,11 +1,16 @@
 // The results that the job of a task gets from the jobs that it depends on.
 
 import type { Claimed, Dependency } from "./claimed.js";
-import type { Client } from "./client.js";
 import { ApiError, QuorateError, Refuse } from "./errors.js";
 import type { Job, Json, RawJob } from "./jobs.js";
 import { fieldsOf } from "./logs.js";
 import { intactResult, lacksResult, omittedDependency, resultRemoved } from "./results.js";
+
+/** What this module needs of a client. */
+interface Client {
+  get(id: string): Promise<Job | undefined>;
+  warn(message: string, fields: ReturnType<typeof fieldsOf>): void;
+}
 
 /** How many dependencies of a job are read at a time. */
 const READS_MAX = 16;

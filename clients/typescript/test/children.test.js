@@ -239,7 +239,8 @@ describe("on a server", { concurrency: 4 }, () => {
       return pages.length === 1 ? send({ ...body, items: body.items.slice(0, 1) }) : pages.length === 2 ? raise(full("queue_full")) : send();
     };
     const { start, double } = setUp(context, { intercept });
-    const parent = await start((job) => job.gather("parts", inputs.map((n) => double.job(n))));
+    // No worker takes the first child, whose end would wake the parent.
+    const parent = await start((job) => job.gather("parts", inputs.map((n) => double.job(n, { queue: "unserved" }))));
     const { attempt, attempts } = await reaches(parent.id, (job) => job.state === "scheduled");
     assert.deepEqual([attempt, attempts.at(-1).reason], [0, "no space for its children: There is no space."]);
     inputs.reverse();

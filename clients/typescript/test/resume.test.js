@@ -291,6 +291,8 @@ test("a wait lets a branch reach its next step, and a later step warns", async (
     await job.step("render", () => 1);
     for (let hop = 0; hop < 100; hop++) await null;
     await job.step("send", () => 2);
+    // In the turn in which the wait throws, a step counts as part of a `catch` block.
+    await aborted(job);
     await waits("branch", "reply");
     await job.step("late", never);
   })()]));
