@@ -88,7 +88,9 @@ async fn an_id_that_is_not_given_is_a_ulid_of_the_servers() {
         id.len() == 26 && id.chars().all(|c| "0123456789ABCDEFGHJKMNPQRSTVWXYZ".contains(c))
     };
     assert!(ids.iter().all(is_crockford), "{ids:?}");
-    assert!(ids.is_sorted() && ids[0] != ids[1] && ids[1] != ids[2], "{ids:?}");
+    // Only the first ten characters are the time. Within a millisecond, the order is random.
+    assert!(ids.is_sorted_by_key(|id| id[..10].to_owned()), "{ids:?}");
+    assert!(ids[0] != ids[1] && ids[1] != ids[2], "{ids:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
