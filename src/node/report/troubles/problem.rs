@@ -159,12 +159,12 @@ impl Problem {
         server: &str,
         headline: &str,
         text: String,
-        mend: String,
+        remedy: String,
         time: Duration,
     ) -> Self {
         let severity =
             if time < Duration::from_hours(1) { Severity::Critical } else { Severity::Warning };
-        Self { full_in: Some(time), ..Self::new(code, severity, server, headline, text, mend) }
+        Self { full_in: Some(time), ..Self::new(code, severity, server, headline, text, remedy) }
     }
 
     /// The same problem, with the times at which it began and last grew.
