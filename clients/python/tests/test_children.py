@@ -539,6 +539,12 @@ def test_a_job_is_released_if_its_follow_ups_overfill_a_queue(client, queue):
     with pytest.raises(quorate.QueueFull):
         job.complete(then=[{"queue": queue}] * 2)
     assert client.get(job.id).state == "scheduled"
+    old, single = client.claim(queue, max=2)
+    old._claimed._raw["added_at_ms"], single._claimed._max_attempts = 0, 1
+    for job in old, single:
+        with pytest.raises(quorate.QueueFull):
+            job.complete(then=[{"queue": queue}] * 2)
+        assert client.get(job.id).state == "claimed"
     client.cancel_all(queue=queue)
 
 

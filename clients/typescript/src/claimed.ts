@@ -272,8 +272,10 @@ export class Claimed {
       await this.#endBy(this.#client.settle(body, follow));
     } catch (error) {
       // The job isn't at fault, and its slot may be needed to drain that queue.
-      const delayMs = Math.min(Math.max(Math.round((Date.now() - Number(this.job.raw["added_at_ms"])) / 2), 5000), 600_000);
-      if (error instanceof ApiError && error.code === "queue_full") await this.release(delayMs, { reason: error.message });
+      const ageMs = Date.now() - Number(this.job.raw["added_at_ms"]);
+      if (error instanceof ApiError && error.code === "queue_full" && ageMs < 86_400_000 && this.job.raw["max_attempts"] !== 1) {
+        await this.release(Math.min(Math.max(Math.round(ageMs / 2), 5000), 600_000), { reason: error.message });
+      }
       throw error;
     }
   }

@@ -233,7 +233,7 @@ class AsyncClaimed:
         """End the job as completed, and add the jobs that follow from it in the same step.
 
         Each of `then` has a `payload` and the options of `add`. Raises `StaleToken` when the job was lost. If a queue has no
-        room for `then`, it releases the job and raises `QueueFull`.
+        room for `then`, it raises `QueueFull`, after releasing a job that has several attempts and is under a day old.
         """
         if error := self._wait_error():
             raise error
@@ -251,7 +251,8 @@ class AsyncClaimed:
         except QueueFull as full:
             # The job isn't at fault, and its slot may be needed to drain that queue.
             age = time.time() - self._raw.get("added_at_ms", 0) / 1000
-            await self.release(min(max(age / 2, 5), 600), reason=str(full))
+            if age < 86_400 and self._max_attempts != 1:
+                await self.release(min(max(age / 2, 5), 600), reason=str(full))
             raise
         if self._workflow is not None:
             self._workflow.after_end()
