@@ -129,6 +129,9 @@ func (c *Client) call(ctx context.Context, req request, out any) error {
 			asked, _ := refusal.Details["retry_after_ms"].(float64)
 			pause, backoff = max(backoff/2+rand.N(backoff/2), time.Duration(asked*(1+rand.Float64()/4))*time.Millisecond), min(2*backoff, backoffMax)
 		}
+		if cause == err {
+			limit -= min(limit/4, time.Second) // A retry without time for its response would have an unknown outcome.
+		}
 		if time.Since(begun)+pause >= limit && (!movesOn || time.Since(begun) >= retryFor) {
 			break
 		}

@@ -241,7 +241,10 @@ impl Transport {
             // A server whose name was still being looked up may not have been tried.
             let is_timed_out = is_timed_out && (history.has_responded() || !was_resolving);
             let rest = jittered(pause).max(history.retry_after + jittered(history.retry_after / 4));
-            if is_timed_out || Instant::now() + rest >= deadline {
+            // A retry without time for its response would turn a rejection into an unknown outcome.
+            let needed = (self.options.timeout / 4).min(Duration::from_secs(1));
+            let needed = if history.retry_after.is_zero() { Duration::ZERO } else { needed };
+            if is_timed_out || Instant::now() + rest + needed >= deadline {
                 return Err(self.end(history));
             }
             sleep(rest).await;

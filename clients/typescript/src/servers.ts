@@ -185,14 +185,17 @@ export class ServerPool {
       const limit = wasReached || isResolving ? deadline : Math.min(deadline, unreachableAt);
       const isHopeless = wrongServers.size === this.#servers.length && !isResolving;
       const movesOn = isUnavailable && this.#hasAnother(server);
-      const isLate = stopwatch.elapsedMs + (movesOn ? BACKOFF_MIN : wait) > limit;
+      const pause = Math.max((wait * (1 + Math.random())) / 2, pauseMin * (1 + Math.random() / 4));
+      // A retry without time for its response would turn a rejection into an unknown outcome.
+      const needed = last instanceof ApiError ? Math.min(1000, deadline / 4) : 0;
+      const isLate = stopwatch.elapsedMs + (movesOn ? BACKOFF_MIN : Math.max(wait, pause + needed)) > limit;
       if (isHopeless || isLate) throw this.#failure(wasSent ? last : ([...causes.values()].at(-1) ?? last), wasSent, stopwatch);
       outageAt ??= stopwatch.elapsedMs + this.#patienceMs;
       if (stopwatch.elapsedMs >= outageAt) {
         outageAt = Infinity;
         onOutage?.(this.#failure(last, false, stopwatch));
       }
-      if (!movesOn) await stopwatch.pause(Math.max((wait * (1 + Math.random())) / 2, pauseMin * (1 + Math.random() / 4)), signal);
+      if (!movesOn) await stopwatch.pause(pause, signal);
       wait = Math.min(wait * 2, BACKOFF_MAX);
     }
   }

@@ -49,6 +49,8 @@ _HEALTH_CHECK_INTERVAL = 1.0
 _HEALTH_CHECK_TIMEOUT = 0.5
 #: The pauses between two attempts, s: the first, and the longest.
 _BACKOFF_MIN, _BACKOFF_MAX = 0.02, 1.0
+#: How long before its deadline a call stops repeating a rejected request, s.
+_RESPONSE_TIME = 1.0
 #: Statuses with which a proxy says that it didn't reach the server, or had no time for the call.
 _PROXY_STATUSES = (408, 429, 502, 503, 504)
 #: Error codes that may concern only the server that returns them, so the next attempt goes to another server.
@@ -383,7 +385,9 @@ class ServerPool:
             limit = deadline if was_reached or is_resolving else min(deadline, resolved_at + self._settings.patience)
             pause = SystemRandom().uniform(max(backoff / 2, pause_min), max(backoff, pause_min * 1.25))
             pause = 0 if is_unavailable and self._has_another(server) else pause
-            if monotonic() + max(pause, _BACKOFF_MIN) > limit or (len(wrong) == len(self._servers) and not is_resolving):
+            # A retry without time for its response would turn a rejection into an unknown outcome.
+            needed = min(_RESPONSE_TIME, (deadline - begun) / 4) if isinstance(last, ApiError) and pause else 0
+            if monotonic() + max(pause, _BACKOFF_MIN) + needed > limit or (len(wrong) == len(self._servers) and not is_resolving):
                 raise self._failure(last, was_sent, begun)
             # A long poll retries for most of a minute before it raises.
             if waits and monotonic() > (warns_at := warns_at or monotonic() + self._settings.patience):
