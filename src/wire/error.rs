@@ -87,7 +87,7 @@ codes! {
     DependencyCycle "dependency_cycle" 409 Never No
         "The job would wait for itself, through `depends_on` or through the order of its group.";
     PayloadTooLarge "payload_too_large" 413 Never No
-        "Too large: a payload over 1 MiB, a result over 256 KiB, more than 100 headers or 16 KiB of them, a body over `max_body_bytes` (8 MiB, uncompressed), or a call that needs more than 12 MiB in the log.";
+        "Too large: a payload over 1 MiB or over the `max_bytes` of its queue, a result over 256 KiB, more than 100 headers or 16 KiB of them, a body over `max_body_bytes` (8 MiB, uncompressed), or a call that needs more than 12 MiB in the log.";
     QueueFull "queue_full" 429 Later No
         "A queue has reached its limit, or the cluster can't store more operations, schedules or workers. `Retry-After` says when to retry.";
     RateLimited "rate_limited" 429 Later No

@@ -281,6 +281,7 @@ pub(crate) enum Rule {
     LevelsBoundChildren,
     IdleSetsWakeParents,
     NewestParentsContinue,
+    OversizedJobsAreInvalid,
     BatchIdsAreReused,
     PagesRepeatAfterRelease,
     OtherDependentsPassCancels,
@@ -536,7 +537,7 @@ const RULES_OF_WORKFLOWS: [Rule; 61] = [
 ];
 
 /// The rules that runs with child sets notice, by the bug that ignoring them plants.
-const RULES_OF_CHILDREN: [Rule; 43] = [
+const RULES_OF_CHILDREN: [Rule; 44] = [
     // An early callback.
     Rule::CancelsPrecedeCallbacks,
     Rule::RetrySweepsHoldWaits,
@@ -584,6 +585,7 @@ const RULES_OF_CHILDREN: [Rule; 43] = [
     Rule::LevelsBoundChildren,
     Rule::IdleSetsWakeParents,
     Rule::NewestParentsContinue,
+    Rule::OversizedJobsAreInvalid,
     Rule::BatchIdsAreReused,
     Rule::PagesRepeatAfterRelease,
     Rule::OtherDependentsPassCancels,

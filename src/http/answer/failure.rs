@@ -40,6 +40,15 @@ pub(crate) fn refused(rejection: Rejection, rev: Rev) -> Failure {
     Failure { rev: Some(rev), ..rejected(rejection, SingleOrBatch::Alone).into() }
 }
 
+/// The only invalid payload is one that exceeds its queue's `max_bytes`.
+fn invalid(field: &str, reason: &str) -> ApiError {
+    if field != "payload" {
+        return ApiError::invalid(field, reason);
+    }
+    let error = format!("`payload` {reason}. Raise that limit, or send a reference instead.");
+    ApiError::new(Code::PayloadTooLarge, error).with("field", field)
+}
+
 /// The entry of the error table for a rejection. The state is unchanged after any rejection.
 fn rejected(rejection: Rejection, shape: SingleOrBatch) -> ApiError {
     match rejection {
@@ -92,7 +101,7 @@ fn rejected(rejection: Rejection, shape: SingleOrBatch) -> ApiError {
             ApiError::new(Code::QueueFull, error).with("retry_after_ms", retry_after_ms)
         }
         Rejection::Invalid { index, field, reason } => {
-            with_index(ApiError::invalid(&field, reason), shape, index)
+            with_index(invalid(&field, &reason), shape, index)
         }
         Rejection::QueueNotFound { queue } => {
             ApiError::new(Code::NotFound, format!("There is no queue {queue}."))

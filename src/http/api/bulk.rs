@@ -189,7 +189,11 @@ fn is_skipped(state: &State, action: &BulkAction, job: &JobId) -> bool {
         BulkAction::RetryIgnoringDependencies => Dependencies::Ignore,
         _ => return false,
     };
-    state.can_retry(job, dependencies).is_err_and(|it| !matches!(it, Rejection::Full { .. }))
+    state.can_retry(job, dependencies).is_err_and(|rejection| match rejection {
+        Rejection::Full { .. } => false,
+        Rejection::Invalid { field, .. } => &*field != "payload",
+        _ => true,
+    })
 }
 
 /// The bytes that a change writes into each job.

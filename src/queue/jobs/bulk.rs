@@ -24,6 +24,11 @@ impl State {
                     (stopped, next) = (Some(reason), Some(before(*number)));
                     break;
                 }
+                Err(Rejection::Invalid { field, reason, .. }) if &*field == "payload" => {
+                    (stopped, next) =
+                        (Some(format!("a payload {reason}").into()), Some(before(*number)));
+                    break;
+                }
                 // The job has changed since the node found it.
                 Err(_) => {}
             }

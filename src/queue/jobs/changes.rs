@@ -155,7 +155,9 @@ impl State {
                 self.check_needs(job, queue)
             }
             None if size > job.size() => {
-                self.room(&job.attributes.queue).take_all(0, size - job.size())
+                let mut room = self.room(&job.attributes.queue);
+                room.check_size(0, size)?;
+                room.take_all(0, size - job.size())
             }
             None => Ok(()),
         }

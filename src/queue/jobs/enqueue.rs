@@ -151,6 +151,9 @@ impl State {
         if self.indexes.bounds.on_adds.is_empty() {
             return Ok(());
         }
+        for (index, job) in checked.new_jobs().filter(|(index, _)| merges.get(index) != Some(&0)) {
+            self.room(&job.queue).check_size(index, job.payload.bytes.len() as u64)?;
+        }
         for (queue, (jobs, bytes)) in checked.new_by_queue(merges) {
             match (jobs, bytes) {
                 (0, 0) => {}

@@ -83,6 +83,7 @@ pub(crate) struct QueueHeadroom<'state> {
     bytes: u64,
     /// The jobs and bytes that may exceed the limits.
     extra: (u64, u64),
+    version: Version,
 }
 
 impl QueueRecord {
@@ -170,11 +171,25 @@ impl QueueHeadroom<'_> {
         let Some(settings) = self.settings else { return Ok(()) };
         let extra = |limit: Option<u64>, more: u64| limit.unwrap_or(0).saturating_add(more);
         self.extra = (extra(settings.max_jobs, EXTRA_JOBS), extra(settings.max_bytes, EXTRA_BYTES));
-        self.take(0)
+        self.take_all(1, 0)
     }
 
-    /// Reserves capacity for one job. Returns [`Rejection::Full`] and takes nothing if there isn't enough.
+    /// Checks that the payload of the job at `index` would fit if the queue were empty. Otherwise no retry can succeed.
+    pub(crate) fn check_size(&self, index: u32, bytes: u64) -> Result<(), Rejection> {
+        match self.settings.and_then(|settings| settings.max_bytes) {
+            Some(limit) if bytes > limit && self.version >= Version::NINTH => {
+                let queue = self.queue;
+                let reason =
+                    format!("is {bytes} bytes, but the `max_bytes` of queue {queue} is {limit}");
+                Err(Rejection::Invalid { index, field: "payload".into(), reason: reason.into() })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Reserves capacity for one job. Takes nothing if there isn't enough.
     pub(crate) fn take(&mut self, bytes: u64) -> Result<(), Rejection> {
+        self.check_size(0, bytes)?;
         self.take_all(1, bytes)
     }
 
@@ -380,8 +395,9 @@ impl State {
 
     /// The capacity that a queue has for new jobs.
     pub(crate) fn room<'state>(&'state self, queue: &'state QueueName) -> QueueHeadroom<'state> {
+        let (extra, version) = ((0, 0), self.version);
         let mut room =
-            QueueHeadroom { queue, settings: None, unfinished: 0, bytes: 0, extra: (0, 0) };
+            QueueHeadroom { queue, settings: None, unfinished: 0, bytes: 0, extra, version };
         if self.indexes.bounds.on_adds.contains(queue) {
             room.settings = self.queues.get(queue).map(|record| &record.settings);
             room.unfinished = self.indexes.counts.of(queue).unfinished();

@@ -128,6 +128,10 @@ impl Model {
     fn may_wait(&mut self, jobs: &[NewJob], modes: &Modes) -> Result<(), Rejection> {
         let new = self.new_among(jobs, modes);
         let needed = self.room_needed(&new);
+        for ((job, _), _) in new.iter().zip(&needed).filter(|(_, needed)| needed.1 > 0) {
+            let index = jobs.iter().position(|it| it.id == job.id).unwrap();
+            self.fits(&job.queue, index, job.payload.bytes.len() as u64)?;
+        }
         let queues: BTreeSet<&QueueName> = new.iter().map(|(job, _)| &job.queue).collect();
         for queue in queues {
             let of_queue = || new.iter().zip(&needed).filter(|(new, _)| new.0.queue == *queue);

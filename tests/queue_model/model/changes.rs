@@ -40,6 +40,9 @@ impl Model {
         if moves {
             self.may_move(at, &new.queue, "queue")?;
         }
+        if !state.is_terminal() && (moves || new_size > size) {
+            self.fits(&new.queue, 0, new_size)?;
+        }
         if !state.is_terminal() && moves {
             self.room(&new.queue, 1, new_size)?;
         } else if !state.is_terminal() && new_size > size {

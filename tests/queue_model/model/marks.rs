@@ -160,6 +160,7 @@ impl Model {
         self.encounter_if(self.existing(&source).is_err(), "no move back to a deleted queue");
         self.existing(&source)?;
         self.may_move(at, &source, "back")?;
+        self.fits(&source, 0, self.jobs[at].new.payload.bytes.len() as u64)?;
         self.room(&source, 1, self.jobs[at].new.payload.bytes.len() as u64)?;
         Ok((at, state, source))
     }

@@ -115,6 +115,16 @@ impl Model {
         self.unfinished_in(name).map(|job| job.new.payload.bytes.len() as u64).sum()
     }
 
+    /// Whether a payload would fit if the queue were empty.
+    pub(super) fn fits(&self, name: &QueueName, index: usize, bytes: u64) -> Result<(), Rejection> {
+        let limit = self.settings(name).max_bytes.filter(|limit| bytes > *limit);
+        limit.filter(|_| self.follows_9(Rule::OversizedJobsAreInvalid)).map_or(Ok(()), |limit| {
+            let reason =
+                format!("is {bytes} bytes, but the `max_bytes` of queue {name} is {limit}");
+            Err(invalid(index, "payload", &reason))
+        })
+    }
+
     /// Whether so much more may wait in it.
     pub(super) fn room(&self, name: &QueueName, jobs: u64, bytes: u64) -> Result<(), Rejection> {
         let jobs = self.unfinished_in(name).count() as u64 + jobs;

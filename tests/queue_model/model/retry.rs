@@ -50,6 +50,7 @@ impl Model {
                 );
                 return Err(invalid(0, "ignore_dependencies", &reason));
             }
+            self.fits(&job.new.queue, 0, job.new.payload.bytes.len() as u64)?;
             self.room(&job.new.queue, 1, job.new.payload.bytes.len() as u64)?;
         }
         Ok(at)

@@ -298,7 +298,7 @@ impl State {
             jobs.iter().enumerate().find_map(|(position, job)| {
                 let room = || self.room(&job.queue).with_levels(levels);
                 let room = rooms.entry(&job.queue).or_insert_with(room);
-                Some((position, room.take(job.payload.bytes.len() as u64).err()?))
+                Some((position, room.take_all(1, job.payload.bytes.len() as u64).err()?))
             })
         };
         let Some((position, full)) = fitting_in(0) else { return Ok(jobs.len()) };
