@@ -32,16 +32,21 @@ pub struct Database {
     servers: Vec<(String, Config)>,
     tls: TlsSettings,
     begin: String,
+    /// The names of the parameters that have no effect.
+    pub(crate) ignored: Vec<String>,
 }
 
 impl Database {
     /// Parses a connection string. libpq's environment variables, such as `PGPASSWORD`, supply what it lacks.
     pub fn parse(text: &str, variables: &BTreeMap<String, String>) -> Result<Self, String> {
-        let mut parameters = parameters::parse(text, variables)?;
+        let (mut parameters, ignored) = parameters::parse(text, variables)?;
         let tls = TlsSettings::take(&mut parameters, variables.get("HOME"))?;
-        let begin = parameters.remove("schema").map_or(BEGIN.to_owned(), |names| {
-            let names: Vec<String> = names.split(',').map(quoted).collect();
-            format!("{BEGIN}; SET LOCAL search_path = {}", names.join(", "))
+        // Only PostgreSQL parses a list of schemas, so that it picks the same table as for the application.
+        let path = parameters.remove("search_path");
+        let path = parameters.remove("schema").as_deref().map(quoted).or(path);
+        let begin = path.map_or(BEGIN.to_owned(), |path| {
+            let path = path.replace('\\', r"\\").replace('\'', "''");
+            format!("{BEGIN}; SELECT set_config('search_path', E'{path}', true)")
         });
         parameters.entry("application_name".into()).or_insert_with(|| "quorate-outbox".into());
         let addresses = parameters.remove("hostaddr");
@@ -68,7 +73,7 @@ impl Database {
         let servers = servers
             .collect::<Option<_>>()
             .ok_or("port must be a number up to 65535, and hostaddr an IP address")?;
-        Ok(Self { servers, tls, begin })
+        Ok(Self { servers, tls, begin, ignored })
     }
 
     /// Connects to the first host that responds. Accepts a replica only if it is the only host, and not with `must_write`.
@@ -150,6 +155,13 @@ impl Connection {
     ) -> Result<T, Error> {
         self.call(async { self.client.query_typed_one(statement, parameters).await?.try_get(0) })
             .await
+    }
+
+    /// Returns the table's name with its database and schema.
+    pub(crate) async fn table_name(&self) -> Result<String, Error> {
+        let sql = "SELECT format('%I.%s.%I', current_database(), relnamespace::regnamespace, relname) FROM pg_class
+            WHERE oid = 'quorate_outbox'::regclass";
+        self.value(sql, &[]).await
     }
 
     /// Fails if policies may hide rows from one of these commands, which have the letters of `pg_policy.polcmd`.

@@ -11,7 +11,10 @@ pub enum Error {
     /// The database or the table doesn't exist.
     #[error("{0}")]
     Missing(String),
-    /// The password is wrong, or the user lacks a privilege.
+    /// The password is wrong.
+    #[error("{0}")]
+    Password(String),
+    /// The user lacks a privilege, or the server's certificate isn't trusted.
     #[error("{0}")]
     Denied(String),
     /// Any other error. A retry may succeed.
@@ -35,7 +38,7 @@ impl Error {
             || says("authentication failed")
             || says("password missing")
         {
-            Self::Denied(format!(
+            Self::Password(format!(
                 "{text}. Put the password of {user} into PGPASSWORD, or percent-encoded into the URL"
             ))
         } else if is(SqlState::INVALID_AUTHORIZATION_SPECIFICATION) {
@@ -53,9 +56,18 @@ impl Error {
             ))
         } else if is(SqlState::INVALID_CATALOG_NAME) || says("no such database") {
             Self::Missing(format!("{text}. Check the database's name in the URL"))
+        } else if says("UnsupportedCertVersion") {
+            Self::Denied(format!(
+                "{text}. The server's certificate is X.509 v1. Issue a v3 certificate: give `openssl x509 -req` an -extfile \
+                 with the line subjectAltName=DNS:HOST"
+            ))
+        } else if says("HandshakeFailure") {
+            Self::Unavailable(format!(
+                "{text}. The relay requires TLS 1.2 or newer, and a server key of the type RSA, P-256, P-384 or Ed25519"
+            ))
         } else if says("invalid peer certificate") {
             Self::Denied(format!(
-                "{text}. `sslrootcert` must name the CA of the server's X.509 v3 certificate. If its subjectAltName lacks \
+                "{text}. `sslrootcert` must name the CA of the server's certificate. If its subjectAltName lacks \
                  this host, use sslmode=verify-ca"
             ))
         } else if is(SqlState::UNTRANSLATABLE_CHARACTER) {

@@ -22,18 +22,27 @@ const VARIABLES: &[(&str, &str)] = &[
     ("sslrootcert", "PGSSLROOTCERT"),
     ("sslcert", "PGSSLCERT"),
     ("sslkey", "PGSSLKEY"),
+    ("sslcertmode", "PGSSLCERTMODE"),
+    ("sslcrl", "PGSSLCRL"),
+    ("sslcrldir", "PGSSLCRLDIR"),
+    ("ssl_min_protocol_version", "PGSSLMINPROTOCOLVERSION"),
+    ("gssencmode", "PGGSSENCMODE"),
+    ("require_auth", "PGREQUIREAUTH"),
+    ("requirepeer", "PGREQUIREPEER"),
+    ("requiressl", "PGREQUIRESSL"),
 ];
-/// Parameters that only tune other drivers and their pools.
-const IGNORED: &str = "client_encoding connection_limit fallback_application_name max_idle_connection_lifetime pgbouncer \
-    pool pool_max_conns pool_min_conns pool_timeout prepareThreshold prepared_statement_cache_size socket_timeout \
-    sslcompression sslsni statement_cache_size supa uselibpqcompat workaround ApplicationName connectTimeout \
-    reWriteBatchedInserts socketTimeout targetServerType";
+/// The parameters that have an effect.
+const KNOWN: &str = "application_name channel_binding connect_timeout dbname host hostaddr keepalives keepalives_idle \
+    keepalives_interval keepalives_retries load_balance_hosts options password port schema search_path sslcert sslkey \
+    sslmode sslnegotiation sslrootcert target_session_attrs tcp_user_timeout user";
+/// With one of these in its name, another parameter may restrict the connection or choose the table, so it can't be ignored.
+const ESSENTIAL: &str = "auth binding cert crypt database dbname gss pass requir role schema search service ssl tls user";
 
-/// Parses a URL or `key=value` pairs.
+/// Parses a URL or `key=value` pairs. Also returns the names of the parameters that only tune other drivers.
 pub(crate) fn parse(
     text: &str,
     variables: &BTreeMap<String, String>,
-) -> Result<Parameters, String> {
+) -> Result<(Parameters, Vec<String>), String> {
     let is_jdbc = text.trim().starts_with("jdbc:");
     let text = text.trim().trim_start_matches("jdbc:");
     let pairs = match text.split_once("://").filter(|(scheme, _)| !scheme.contains('=')) {
@@ -52,20 +61,44 @@ pub(crate) fn parse(
     let given = pairs.iter().map(|(key, value)| (key.as_str(), value.as_str()));
     let has_mode = given.clone().any(|(key, _)| key == "sslmode");
     let renamed = defaults.chain(given).filter_map(|pair| match pair {
-        (_, "") | ("gssencmode", "disable" | "prefer") => None,
-        (key, _) if IGNORED.split(' ').any(|ignored| ignored == key) => None,
+        (_, "") => None,
         ("ssl", _) if has_mode => None,
         ("ssl", "true") if is_jdbc => Some(("sslmode", "verify-full")),
         ("ssl", "true" | "1") | ("sslmode", "no-verify") => Some(("sslmode", "require")),
         ("ssl", "false" | "0") => Some(("sslmode", "disable")),
         ("ssl", mode) => Some(("sslmode", mode)),
-        ("currentSchema" | "search_path", name) => Some(("schema", name)),
+        ("currentSchema", names) => Some(("search_path", names)),
         ("channelBinding", mode) => Some(("channel_binding", mode)),
         ("keepalives_count", count) => Some(("keepalives_retries", count)),
         ("target_session_attrs", "primary") => Some(("target_session_attrs", "read-write")),
         pair => Some(pair),
     });
-    Ok(renamed.map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
+    let (mut parameters, mut ignored) = (Parameters::new(), Vec::new());
+    let all: BTreeMap<&str, &str> = renamed.collect();
+    for (key, value) in all.iter().map(|(key, value)| (*key, *value)) {
+        match (key, value) {
+            _ if KNOWN.split(' ').any(|known| known == key) => {
+                parameters.insert(key.to_owned(), value.to_owned());
+            }
+            ("gssencmode", "disable" | "prefer")
+            | ("sslcertmode", "allow")
+            | ("ssl_min_protocol_version", "TLSv1" | "TLSv1.1" | "TLSv1.2")
+            | ("requiressl", "0")
+            | ("sslcompression" | "sslsni", _) => {}
+            // As in libpq, `sslmode` overrides it.
+            ("requiressl", _) if all.contains_key("sslmode") => {}
+            _ if ESSENTIAL.split(' ').any(|part| key.to_lowercase().contains(part)) => {
+                let variable =
+                    VARIABLES.iter().find(|it| it.0 == key && variables.contains_key(it.1));
+                let name = variable.map_or(key, |it| it.1);
+                return Err(format!(
+                    "`{name}` isn't supported, and ignoring it may be unsafe; correct or remove it"
+                ));
+            }
+            _ => ignored.push(key.to_owned()),
+        }
+    }
+    Ok((parameters, ignored))
 }
 
 /// Parses what follows `postgresql://`.
@@ -80,9 +113,20 @@ fn parse_url(text: &str) -> Option<Vec<(String, String)>> {
     let (user, password) = login.split_once(':').unwrap_or((login, ""));
     let (text, query) = text.split_once('?').unwrap_or((text, ""));
     let (servers, name) = text.split_once('/').unwrap_or((text, ""));
-    let servers = servers.split(',').map(|server| match server.rsplit_once(':') {
-        Some((host, port)) if !server.ends_with(']') => (host.trim_matches(['[', ']']), port),
-        _ => (server.trim_matches(['[', ']']), ""),
+    let mut query: Vec<_> =
+        query.split('&').filter(|it| !it.is_empty()).map(|it| it.split_once('=')).collect();
+    // SQLAlchemy repeats `host=HOST:PORT`. A single one may also be a folder or an IPv6 address.
+    let repeated: Vec<&str> =
+        query.iter().flatten().filter(|it| it.0 == "host").map(|it| it.1).collect();
+    let listed = repeated.join(",").replace("%3A", ":");
+    let is_list =
+        repeated.len() > 1 || listed.matches(':').count() == 1 && !listed.starts_with(['/', '%']);
+    query.retain(|pair| !is_list || pair.is_none_or(|it| it.0 != "host"));
+    let servers = if is_list { &listed } else { servers }.split(',').map(|server| {
+        match server.rsplit_once(':') {
+            Some((host, port)) if !server.ends_with(']') => (host.trim_matches(['[', ']']), port),
+            _ => (server.trim_matches(['[', ']']), ""),
+        }
     });
     let (hosts, ports): (Vec<&str>, Vec<&str>) = servers.unzip();
     // Both happen if the password has a slash.
@@ -97,7 +141,6 @@ fn parse_url(text: &str) -> Option<Vec<(String, String)>> {
         ("port", &port),
         ("dbname", name),
     ];
-    let query = query.split('&').filter(|pair| !pair.is_empty()).map(|pair| pair.split_once('='));
     let decoded = fixed.into_iter().map(Some).chain(query).map(|pair| {
         let (key, value) = pair.filter(|(key, _)| is_key(key))?;
         Some((key.to_owned(), percent_decode_str(value).decode_utf8().ok()?.into_owned()))
@@ -140,7 +183,7 @@ mod tests {
 
     fn parsed(text: &str, variables: &[(&str, &str)]) -> String {
         let variables = variables.iter().map(|&(name, value)| (name.into(), value.into()));
-        let pairs = parse(text, &variables.collect()).unwrap().into_iter();
+        let pairs = parse(text, &variables.collect()).unwrap().0.into_iter();
         pairs.map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(" ")
     }
 
@@ -165,6 +208,7 @@ mod tests {
                 "jdbc:postgresql://h:1?password=a@b&ssl=true",
                 "host=h password=a@b port=1 sslmode=verify-full",
             ),
+            ("postgresql:///d?host=a:1&host=b%3A2&TimeZone=UTC", "dbname=d host=a,b port=1,2"),
             ("postgresql://[::1]:1,[::2],h:3", "host=::1,::2,h port=1,,3"),
             ("postgresql://u@/d?host=/cloudsql/a:b:c", "dbname=d host=/cloudsql/a:b:c user=u"),
             (r"host = h password='a \'b://;' port=''", "host=h password=a 'b://;"),
@@ -177,6 +221,23 @@ mod tests {
     fn variables_supply_only_missing_parameters() {
         let variables = [("PGPASSWORD", "p"), ("PGHOST", "other"), ("PGPORT", "1"), ("PGUSER", "")];
         assert_eq!(parsed("postgresql://h", &variables), "host=h password=p port=1");
+    }
+
+    #[test]
+    fn only_harmless_parameters_are_ignored() {
+        let url = "postgres://h?statement_timeout=1&pool_max_conn_lifetime=1h&sslcertmode=allow";
+        assert_eq!(
+            parse(url, &BTreeMap::new()).unwrap().1,
+            ["pool_max_conn_lifetime", "statement_timeout"]
+        );
+        for (key, variable) in &VARIABLES[13..] {
+            assert!(parse(&format!("{url}&{key}=x"), &BTreeMap::new()).unwrap_err().contains(key));
+            let variables = [((*variable).to_owned(), "x".to_owned())].into();
+            assert!(parse("host=h", &variables).unwrap_err().contains(variable));
+        }
+        for key in ["database", "sslmod", "sslaccept", "role", "searchPath"] {
+            assert!(parse(&format!("{url}&{key}=x"), &BTreeMap::new()).is_err(), "{key}");
+        }
     }
 
     #[test]

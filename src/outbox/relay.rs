@@ -21,18 +21,28 @@ const BATCH_ROWS: usize = 200;
 const LISTED_MAX: usize = 20_000;
 /// How long a stopping relay may take to finish its batch.
 const STOP_TIMEOUT: Duration = Duration::from_secs(6);
+/// How often the table is checked again. Reads alone would miss a primary that has turned read-only, or a new policy.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// How long the password may be refused. A supervisor can then restart the relay with the new one.
+const PASSWORD_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a lasting problem is logged.
 const REPEAT_AFTER: Duration = Duration::from_secs(30);
 
 /// Moves the outbox's rows to the cluster until `stop` is ready.
 ///
 /// # Errors
-/// If the first connection shows a mistake in the setup. All later errors are logged and retried.
+/// If the first connection shows a mistake in the setup, or the password has changed. Other errors are logged and retried.
 pub async fn relay(
     database: &Database,
     cluster: &Client,
     stop: impl Future<Output = ()>,
 ) -> Result<(), Error> {
+    if !database.ignored.is_empty() {
+        tracing::warn!(
+            "ignoring these parameters of the database: {}",
+            database.ignored.join(", ")
+        );
+    }
     let relay = Relay { database, cluster, is_stopping: Cell::new(false) };
     let stopped = async {
         stop.await;
@@ -61,7 +71,7 @@ struct Relay<'a> {
 
 impl Relay<'_> {
     async fn run(&self) -> Result<(), Error> {
-        let (mut open, mut has_connected) = (None, false);
+        let (mut open, mut has_connected, mut refused_since) = (None, false, None);
         let mut logged: Option<(String, Instant)> = None;
         while !self.is_stopping.get() {
             let attempt = async {
@@ -69,16 +79,26 @@ impl Relay<'_> {
                     Some(connection) => connection,
                     none => none.insert(self.database.connect(true).await?),
                 };
-                table::check(connection).await?;
-                has_connected = true;
+                let name = table::check(connection).await?;
+                (has_connected, refused_since) = (true, None);
                 // A relay that can't add must leave the lock to one that can.
                 self.cluster.add_unless_full(&[]).await?;
-                self.poll(connection, || logged = None).await
+                let on_success = || {
+                    tracing::info!(
+                        "relaying jobs from PostgreSQL at {}, table {name}",
+                        connection.server
+                    );
+                    logged = None;
+                };
+                self.poll(connection, on_success).await
             };
             let Err(outage) = attempt.await else { break };
             let text = outage.to_string();
             if let Outage::Database(error) = outage {
-                if !has_connected && !matches!(error, Error::Unavailable(_)) {
+                let is_password = matches!(error, Error::Password(_));
+                refused_since = is_password.then(|| refused_since.unwrap_or_else(Instant::now));
+                let has_changed = refused_since.is_some_and(|at| at.elapsed() >= PASSWORD_TIMEOUT);
+                if has_changed || !has_connected && !matches!(error, Error::Unavailable(_)) {
                     return Err(error);
                 }
                 open = None;
@@ -96,8 +116,12 @@ impl Relay<'_> {
     /// Gives new rows and held rows a batch in turn, so that neither can block the other.
     async fn poll(&self, connection: &Connection, on_success: impl FnOnce()) -> Result<(), Outage> {
         let (mut new, mut held) = (Backlog::new(String::new(), BATCH_ROWS), HeldQueues::new());
-        let mut on_success = Some(on_success);
+        let (mut on_success, mut checked_at) = (Some(on_success), Instant::now());
         while !self.is_stopping.get() {
+            if checked_at.elapsed() >= CHECK_INTERVAL {
+                table::check(connection).await?;
+                checked_at = Instant::now();
+            }
             if new.due <= Instant::now() {
                 new.relay_batch(connection, self.cluster).await?;
             }
@@ -105,7 +129,6 @@ impl Relay<'_> {
                 held.advance(connection, self.cluster).await?;
             }
             if let Some(on_success) = on_success.take_if(|_| held.current.is_none()) {
-                tracing::info!("relaying jobs from PostgreSQL at {}", connection.server);
                 on_success();
             }
             let due = new.due.min(held.due());

@@ -18,6 +18,8 @@ const ERRORS: &str = "SELECT seq::bigint, left(error, 1000) FROM quorate_outbox 
 /// The state of an outbox.
 #[derive(Debug, Default, Serialize)]
 pub struct Status {
+    /// The table's name, with its database and schema.
+    pub table: String,
     /// The number of rows that wait for a relay, including held rows.
     pub waiting: i64,
     /// The number of rejected rows.
@@ -72,6 +74,7 @@ impl Status {
             status.errors.push(RejectedRow { seq: row.get(0), error: row.get(1) });
         }
         connection.check_row_security(&["r"]).await?;
+        status.table = connection.table_name().await?;
         if connection.value("SELECT pg_is_in_recovery()", &[]).await? {
             status.problems.push(
                 "This is a replica, which may lack rows. Check the primary instead.".to_owned(),

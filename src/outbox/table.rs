@@ -32,11 +32,12 @@ pub(crate) struct OutboxRow {
     pub(crate) job: Option<Vec<u8>>,
 }
 
-/// Checks that the table exists, and that the user may relay its rows.
-pub(crate) async fn check(database: &Connection) -> Result<(), Error> {
+/// Checks that the table exists, and that the user may relay its rows. Returns its full name.
+pub(crate) async fn check(database: &Connection) -> Result<String, Error> {
     database.begin(CHECK_WRITES).await?;
     database.check_row_security(&["r", "w", "d"]).await?;
-    database.execute("COMMIT").await
+    let name = database.table_name().await?;
+    database.execute("COMMIT").await.map(|()| name)
 }
 
 /// A transaction on the outbox.

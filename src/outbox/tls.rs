@@ -43,7 +43,13 @@ impl TlsSettings {
         let mut roots = file("sslrootcert", "root.crt");
         let key = file("sslkey", "postgresql.key");
         let identity = file("sslcert", "postgresql.crt").map(|it| (it.clone(), key.unwrap_or(it)));
+        let revoked = file("sslcrl", "root.crl").filter(|_| roots.is_some());
         let mode = parameters.remove("sslmode");
+        if let Some(list) = revoked.filter(|_| mode.as_deref() != Some("disable")) {
+            return Err(format!(
+                "the relay can't check the revocation list {list}; run it with another HOME to do without"
+            ));
+        }
         // Anybody can get a certificate from a public CA, so only the name proves something.
         let verifies_name =
             mode.as_deref() == Some("verify-full") || roots.as_deref() == Some("system");

@@ -121,7 +121,9 @@ def test_forbidden_queue_holds_only_its_dependents(database, server, client, sta
 
 def test_rejected_rows_block_nothing_and_can_be_resent(database, client, start):
     client.add(1, id="taken")
+    client.set_queue("tiny", max_bytes=1)
     wrong = {
+        "is 2 bytes.* is 1": {"queue": "tiny", "payload": 10},
         "priority": {"priority": 101},
         "colour": {"payload": 1, "colour\0é": 1},
         "payload_too_large: `?payload": {"payload": "x" * (1 << 20)},

@@ -1,5 +1,6 @@
 """How `queue outbox` connects to PostgreSQL, and explains mistakes."""
 
+import json
 import re
 import socket
 import subprocess
@@ -86,6 +87,31 @@ def test_replica_fails_the_check_and_is_relayed_after_its_promotion(postgres, da
     with postgres.connect() as replica:
         replica.execute("SELECT pg_promote()")
     until(lambda: client.get(job))
+
+
+def test_search_path_is_read_as_by_postgresql(postgres, database):
+    database.execute(f"CREATE SCHEMA app; SET search_path = app; {outbox('schema').stdout}")
+    for query, schema in {"search_path=App,public": "app", "currentSchema=%22it's%22,public": "public"}.items():
+        status = outbox("status", "-o", "json", "--database", f"{postgres.url}?{query}")
+        assert json.loads(status.stdout)["table"] == f"postgres.{schema}.quorate_outbox"
+    database.execute("DROP SCHEMA app CASCADE")
+
+
+def test_idle_relay_notices_a_read_only_primary_and_a_new_password(postgres, database, start):
+    relay = start(QUEUE_OUTBOX_DATABASE=postgres.url_of("relay") + "?TimeZone=UTC")
+    until(lambda: "postgres.public.quorate_outbox" in relay.log() and "TimeZone" in relay.log())
+    database.execute("SET default_transaction_read_only = off")
+    try:
+        database.execute("ALTER SYSTEM SET default_transaction_read_only = on")
+        database.execute("SELECT pg_reload_conf()")
+        until(lambda: "does not allow writes" in relay.log())
+        database.execute("ALTER ROLE relay PASSWORD 'other'")
+        assert relay.wait(60) == 6
+    finally:
+        database.execute("ALTER ROLE relay PASSWORD '{}'".format(PASSWORD.replace("'", "''")))
+        database.execute("ALTER SYSTEM RESET default_transaction_read_only")
+        postgres.kill()
+        postgres.start()
 
 
 def test_hung_host_is_skipped(postgres, database, start):

@@ -122,9 +122,9 @@ async fn status(database: &Database, is_check: bool, style: OutputStyle) -> Resu
         json: serde_json::to_vec(&status).expect("it has only text keys").into(),
         items: None,
         plain: lines.iter().map(|(name, text)| format!("{name} {}", readable(text))).collect(),
-        table: Table::of_pairs(lines.into_iter().map(|(name, text)| {
-            (name, if name == "problem" { Cell::bad(text) } else { text.into() })
-        })),
+        table: Table::of_pairs([("table", status.table.clone())].into_iter().chain(lines).map(
+            |(name, text)| (name, if name == "problem" { Cell::bad(text) } else { text.into() }),
+        )),
     };
     output.print(style).map_err(|error| cannot_print(&error))?;
     Ok(if is_check && !status.problems.is_empty() { Exit::FAILED } else { Exit::OK })
@@ -134,7 +134,9 @@ fn failure(error: Error) -> Failure {
     match error {
         Error::Invalid(text) => Failure::usage(format!("database: {text}")),
         Error::Missing(text) => Failure::new(Exit::NOT_FOUND, "not_found", text),
-        Error::Denied(text) => Failure::new(Exit::DENIED, "forbidden", text),
+        Error::Denied(text) | Error::Password(text) => {
+            Failure::new(Exit::DENIED, "forbidden", text)
+        }
         Error::Unavailable(text) => Failure::new(Exit::UNAVAILABLE, "unreachable", text),
     }
 }

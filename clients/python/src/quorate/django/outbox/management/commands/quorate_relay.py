@@ -19,9 +19,10 @@ from ....._django_outbox import postgresql_connection
 from ...._checks import is_quorate
 from ...._settings import BackendSettings
 
-#: The connection parameters that the relay needs. The others only tune Django's driver.
+#: The connection parameters that the relay needs, or must refuse. The others only tune Django's driver.
 _PARAMETERS = re.compile(
-    "host|hostaddr|port|dbname|user|password|options|connect_timeout|channel_binding|ssl(mode|rootcert|cert|key|negotiation)"
+    "host|hostaddr|port|dbname|user|password|options|connect_timeout|channel_binding|require_auth|requirepeer|gssencmode"
+    "|ssl(mode|rootcert|cert|certmode|key|negotiation|crl|crldir|_min_protocol_version)"
 )
 
 
