@@ -250,6 +250,7 @@ def test_whitespace_around_a_token_is_ignored(server, way, tmp_path, monkeypatch
         ("QUEUE_CA_FILE", AUTHORITY.token, "can't be read"),
         ("QUEUE_ADDR", AUTHORITY.token, "isn't the address"),
         ("QUEUE_ADDR", "https://me:_h9Vd3Kf6Yp0LrNe5@localhost", "isn't the address"),
+        ("QUEUE_ADDR", "postgres://me:_h9Vd3Kf6Yp0LrNe5/x@localhost", "isn't the address"),
         ("QUEUE_ADDR", "https://localhost/?token=_h9Vd3Kf6Yp0LrNe5", "isn't the address"),
         ("QUEUE_ACCESS_TOKEN", f"name\n{AUTHORITY.token}", "on one line"),
         # These would be sent in clear.

@@ -10,7 +10,13 @@ pub fn host_port(text: &str) -> Result<String, String> {
     let is_good = text.rsplit_once(':').is_some_and(|(host, port)| {
         is_host(host) && port.parse::<u16>().is_ok_and(|port| port > 0)
     });
-    if is_good { Ok(text.to_owned()) } else { Err(format!("`{text}` is not `host:port`")) }
+    if is_good { Ok(text.to_owned()) } else { Err(format!("{} is not `host:port`", quoted(text))) }
+}
+
+/// Names an invalid address in an error, unless it may be a URL with a password, or a piece of one.
+fn quoted(text: &str) -> String {
+    let is_plain = is_host(text) && text.len() < 40;
+    if is_plain { format!("`{text}`") } else { "an address".to_owned() }
 }
 
 /// A name, an IPv4 address, or an IPv6 address in brackets.
@@ -32,14 +38,25 @@ pub fn base_url(text: &str) -> Result<String, String> {
         return host_port(text.strip_suffix('/').unwrap_or(text)).map(|it| format!("http://{it}"));
     };
     if !matches!(scheme, "http" | "https") {
-        return Err(format!("`{text}` is not `http://host:port`"));
+        return Err("an address is not `http://host:port`".to_owned());
     }
     let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     if !is_host(authority) {
         host_port(authority)?;
     }
     if !path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/._-~%".contains(&byte)) {
-        return Err(format!("`{text}` has an invalid path: use only letters, digits and `/._-~%`"));
+        return Err(
+            "an address has an invalid path: use only letters, digits and `/._-~%`".to_owned()
+        );
     }
     Ok(format!("{scheme}://{authority}{}", path.trim_end_matches('/')))
+}
+
+#[test]
+fn errors_do_not_repeat_a_password() {
+    for text in
+        ["postgres://u:secret@h/d", "http://u:secret", "http://h/?secret", "password=secret"]
+    {
+        assert!(!base_url(text).unwrap_err().contains("secret"), "{text}");
+    }
 }

@@ -344,7 +344,7 @@ function baseUrl(address: string): string {
   const url = URL.canParse(full) ? new URL(full) : undefined;
   if (url === undefined || !/^https?:$/.test(url.protocol) || url.href !== url.origin + url.pathname || hasSecret(address)) {
     // A password may stand before `@`, and a key after `?`.
-    const shown = hasSecret(address) ? "(hidden, because it contains a token or key)" : address.replace(/[^/]*@/, "***@").replace(/\?.*/s, "?***");
+    const shown = hasSecret(address) ? "(hidden, because it contains a token or key)" : address.replace(/(?<=\/\/).*@|[^/]*@/s, "***@").replace(/([?=]).*/s, "$1***");
     throw new TypeError(`invalid server address ${shown}; expected a Quorate URL such as http://127.0.0.1:8770`);
   }
   // A proxy may serve the API below a path.

@@ -111,7 +111,7 @@ def _url(address: str) -> str:
     # A token in place of a name would go to the name servers, and into messages.
     has_secret = "@" in url.netloc or without_tokens(address) != address
     if not is_named or has_secret or url.query or not re.fullmatch("[!-~]*", url.path):
-        shown = re.sub(r"[^/]*(?=@)|(?<=\?).+", HIDDEN, without_tokens(address))
+        shown = re.sub(r"(?<=//).*(?=@)|[^/]*(?=@)|(?<=[?=]).+", HIDDEN, without_tokens(address))
         raise ValueError(f"{shown!r} isn't the address of a Quorate server; expected a URL such as http://127.0.0.1:8770")
     return f"{url.scheme}://{url.netloc}{url.path.rstrip('/')}"
 
