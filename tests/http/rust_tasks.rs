@@ -44,7 +44,7 @@ impl Effects {
     }
 }
 
-async fn client_of(site: &TestNode) -> Client {
+pub(crate) async fn client_of(site: &TestNode) -> Client {
     site.until_ready().await;
     Client::new(Options {
         addresses: vec![format!("http://{}", site.address).parse().unwrap()],
@@ -371,4 +371,30 @@ async fn skipped_saved_step_warns_in_the_jobs_log() {
     worker.run_tasks_until(tasks, async { drop(added.result(TIMEOUT).await) }).await.unwrap();
     let logs = site.get(&format!("/work/logs/{}", added.work_id)).await.json().to_string();
     assert!(logs.contains("without calling its saved steps ship"), "{logs}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn drain_timeout_requeues_all_but_single_attempts() {
+    let site = TestNode::start().await;
+    let (client, started) = (client_of(&site).await, Arc::new(tokio::sync::Barrier::new(3)));
+    site.add(json!({"work_id": "twice", "max_attempts": 2})).await;
+    site.add(json!({"work_id": "once", "max_attempts": 1})).await;
+    let of_worker = Arc::clone(&started);
+    let hang = move |_| {
+        let started = Arc::clone(&of_worker);
+        async move {
+            started.wait().await;
+            pending::<Result<(), Failure>>().await
+        }
+    };
+    let worker = Worker::new(&client, ClaimRequest::new("w".parse().unwrap())).concurrency(2);
+    let worker = worker.drain(NAP);
+    let running = worker.run_until(hang, async { drop(started.wait().await) });
+    timeout(TIMEOUT, running).await.unwrap().unwrap();
+    assert_eq!(site.job("once").await["state"], "failed");
+    let claimed = site.call("/work/claim", json!({"node_id": "next"})).await;
+    assert_eq!(
+        (&claimed["work"]["work_id"], &claimed["work"]["attempt"]),
+        (&json!("twice"), &json!(1))
+    );
 }

@@ -182,7 +182,7 @@ impl Transport {
     }
 
     /// All given addresses, like [`Transport::address`].
-    fn listed(&self) -> String {
+    pub(super) fn listed(&self) -> String {
         let listed = self.servers.listed();
         if self.link.get().pin().is_some() { listed.replace("http://", "https://") } else { listed }
     }

@@ -48,6 +48,8 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// How long a reported loss waits for the response to the function's own completion.
 const COMPLETION_TIMEOUT: Duration = Duration::from_secs(5);
 
+const STOPPING: &str = "the worker was stopping";
+
 /// Runs a function for each job, and keeps the jobs' leases meanwhile.
 ///
 /// The function's return value is the job's result. After an error the job is retried, unless the [`Failure`] says
@@ -59,6 +61,7 @@ pub struct Worker {
     client: Coalescing,
     claim: ClaimRequest,
     concurrency: usize,
+    drain: Duration,
     /// The position of the queue that the next claim names first, if the queues take turns.
     rotation: Option<Arc<AtomicUsize>>,
 }
@@ -68,7 +71,8 @@ impl Worker {
     pub fn new(client: &Client, claim: ClaimRequest) -> Self {
         let wait_ms = claim.wait_ms.or(Some(CLAIM_WAITS_MS));
         let claim = ClaimRequest { wait_ms, ..claim };
-        Self { client: Coalescing::new(client.clone()), claim, concurrency: 1, rotation: None }
+        let client = Coalescing::new(client.clone());
+        Self { client, claim, concurrency: 1, drain: Duration::MAX, rotation: None }
     }
 
     /// Sets how many jobs may run at once; at least one.
@@ -77,7 +81,15 @@ impl Worker {
         Self { concurrency: jobs.max(1), ..self }
     }
 
-    /// Works until the process gets a signal (SIGTERM, Ctrl-C), and finishes the running jobs.
+    /// Sets how long running jobs may continue at a shutdown. Their functions are then dropped, and the jobs are requeued
+    /// without using an attempt. A job with only one attempt fails instead. By default, there is no limit.
+    #[must_use]
+    pub fn drain(self, timeout: Duration) -> Self {
+        Self { drain: timeout, ..self }
+    }
+
+    /// Works until the process gets a signal (SIGTERM, Ctrl-C), and finishes the running jobs. A second signal ends the
+    /// [drain](Worker::drain) at once.
     ///
     /// # Errors
     /// If the servers refuse a claim permanently.
@@ -87,7 +99,7 @@ impl Worker {
         Doing: Future<Output = Result<Output, Failure>> + Send + 'static,
         Output: Serialize + Send + 'static,
     {
-        self.run_until(function, shutdown_signal()).await
+        self.work(function, shutdown_signal(), shutdown_signal()).await
     }
 
     /// Works until `end` is ready, and finishes the running jobs.
@@ -104,14 +116,33 @@ impl Worker {
         Doing: Future<Output = Result<Output, Failure>> + Send + 'static,
         Output: Serialize + Send + 'static,
     {
+        self.work(function, end, pending()).await
+    }
+
+    /// Drains once `end` is ready, and stops the functions if `interrupt` is ready after that.
+    async fn work<Function, Doing, Output>(
+        &self,
+        function: Function,
+        end: impl Future<Output = ()>,
+        interrupt: impl Future<Output = ()>,
+    ) -> Result<(), ClientError>
+    where
+        Function: Fn(Claimed) -> Doing + Send + Sync + 'static,
+        Doing: Future<Output = Result<Output, Failure>> + Send + 'static,
+        Output: Serialize + Send + 'static,
+    {
         let pool = SlotContext::new(self, function);
-        let mut outcome = pool.start();
+        let shutdown = async {
+            end.await;
+            tracing::info!(worker = %self.claim.node_id, "shutting down after the running jobs");
+            pool.end();
+            interrupt.await;
+            pool.interrupt();
+            pending().await
+        };
         let outcome = tokio::select! {
-            outcome = &mut outcome => outcome,
-            () = end => {
-                pool.end();
-                outcome.await
-            }
+            outcome = pool.start() => outcome,
+            never = shutdown => never,
         };
         outcome.expect("the worker's thread doesn't panic")
     }
@@ -155,6 +186,8 @@ enum JobOutcome {
     Failed(Failure),
     /// The function wasn't called. The job goes back, and its attempt doesn't count.
     NotBegun,
+    /// A shutdown has dropped the function. The job goes back likewise.
+    Interrupted,
 }
 
 fn completed(result: impl Serialize) -> JobOutcome {
@@ -232,9 +265,18 @@ impl Claimed {
     }
 
     /// Returns `true` once: either to the task that calls the function, or to the task that releases the job. So a
-    /// job that has begun is never released.
+    /// job that has begun is never released as unstarted.
     fn is_first_to_decide(&self) -> bool {
         !self.claimed.is_decided.swap(true, Ordering::Relaxed)
+    }
+
+    /// The outcome of a job whose function won't go on. A job with a single attempt must not run twice.
+    fn interrupted(&self) -> JobOutcome {
+        match (self.is_first_to_decide(), self.max_attempts) {
+            (true, _) => JobOutcome::NotBegun,
+            (false, 1) => JobOutcome::Failed(Failure::new(STOPPING)),
+            (false, _) => JobOutcome::Interrupted,
+        }
     }
 
     /// Parses the payload as a type.
@@ -353,6 +395,11 @@ impl Claimed {
             }
             JobOutcome::NotBegun => {
                 let request = self.release().unstarted("the worker couldn't start it in time");
+                client.client().release(&request).await.map(|_| None)?
+            }
+            JobOutcome::Interrupted => {
+                let request =
+                    ReleaseRequest { reason: Some(STOPPING.to_owned()), ..self.release() };
                 client.client().release(&request).await.map(|_| None)?
             }
         };

@@ -6,7 +6,6 @@
 use std::{
     future::pending,
     iter, panic,
-    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -47,8 +46,8 @@ pub(super) struct SlotContext<Function> {
     /// The program's runtime.
     runtime: Handle,
     is_ending: watch::Sender<bool>,
-    /// Whether nobody waits for the worker any more. Then its functions stop.
-    is_abandoned: watch::Sender<bool>,
+    /// Whether the drain is over. Then the functions stop.
+    is_interrupted: watch::Sender<bool>,
     /// Slots whose last job couldn't begin claim one at a time. Otherwise each thread that comes free would bring a job for all.
     turn: Arc<Mutex<()>>,
     /// Whether a server has responded to a claim. Until then, a response of something else means a wrong address.
@@ -72,7 +71,7 @@ where
             leases: Leases::new(client, worker.claim.node_id.clone()),
             runtime: Handle::current(),
             is_ending: watch::Sender::default(),
-            is_abandoned: watch::Sender::default(),
+            is_interrupted: watch::Sender::default(),
             turn: Arc::default(),
             is_accepted: AtomicBool::new(false),
             function,
@@ -86,18 +85,27 @@ where
         let run = move || {
             let runtime = Builder::new_current_thread().enable_all().build();
             runtime.expect("the system has descriptors left").block_on(async {
-                let Worker { claim, concurrency, .. } = &pool.worker;
+                let Worker { claim, concurrency, drain, .. } = &pool.worker;
                 let (client, running) = (pool.client.client(), Arc::clone(&pool).run());
-                let mut running =
-                    pin!(client.announcing(claim.node_id.clone(), *concurrency, running));
-                tokio::select! {
-                    outcome = &mut running => drop(sender.send(outcome)),
-                    () = sender.closed() => {
-                        pool.end();
-                        pool.is_abandoned.send_replace(true);
-                        drop(timeout(2 * WITHDRAW_WITHIN, running).await);
+                let running = client.announcing(claim.node_id.clone(), *concurrency, running);
+                // This timer also runs while functions block the program's runtime.
+                let drained = async {
+                    pool.until_ending().await;
+                    _ = timeout(*drain, pool.until_interrupted()).await;
+                };
+                let given_up = async {
+                    tokio::select! {
+                        () = sender.closed() => pool.end(),
+                        () = drained => {}
                     }
-                }
+                    pool.interrupt();
+                    sleep(2 * WITHDRAW_WITHIN).await;
+                };
+                let outcome = tokio::select! {
+                    outcome = running => outcome,
+                    () = given_up => Ok(()),
+                };
+                drop(sender.send(outcome));
             });
         };
         let thread = thread::Builder::new().name("worker".to_owned());
@@ -111,6 +119,15 @@ where
         self.client.withdraw_claims();
     }
 
+    /// Drops the running functions, and requeues their jobs.
+    pub(super) fn interrupt(&self) {
+        self.is_interrupted.send_replace(true);
+    }
+
+    async fn until_interrupted(&self) {
+        _ = self.is_interrupted.subscribe().wait_for(|is_interrupted| *is_interrupted).await;
+    }
+
     fn is_ending(&self) -> bool {
         *self.is_ending.borrow()
     }
@@ -121,8 +138,8 @@ where
 
     async fn run(self: Arc<Self>) -> Result<(), ClientError> {
         let (claim, concurrency) = (&self.worker.claim, self.worker.concurrency);
-        let servers = self.client.client().transport.options().addresses;
-        tracing::info!(worker = %claim.node_id, ?servers, queues = ?claim.queues, types = ?claim.work_types, concurrency, "worker started");
+        let servers = self.client.client().transport.listed();
+        tracing::info!(worker = %claim.node_id, %servers, queues = ?claim.queues, types = ?claim.work_types, concurrency, "worker started");
         let mut slots: JoinSet<_> =
             iter::repeat_n(Arc::clone(&self), self.worker.concurrency).map(Self::work).collect();
         let mut outcome = Ok(());
@@ -262,13 +279,16 @@ where
                 pending::<()>().await;
             }
         };
-        let abandoned = async {
-            _ = self.is_abandoned.subscribe().wait_for(|is_abandoned| *is_abandoned).await;
-        };
         let done = tokio::select! {
             biased;
             done = doing.join_next() => done?,
-            () = abandoned => return job.is_first_to_decide().then_some(JobOutcome::NotBegun),
+            () = self.until_interrupted() => {
+                tracing::warn!(job = %job.work_id, "stopping the function, because the worker is shutting down");
+                doing.abort_all();
+                // The function should have ended before another worker gets the job.
+                let Ok(done) = timeout(BEGIN_WITHIN, doing.join_next()).await else { return Some(job.interrupted()) };
+                done?
+            }
             () = not_begun => return Some(JobOutcome::NotBegun),
             why = job.lost() => {
                 log_loss(job, why);
@@ -281,8 +301,8 @@ where
             Err(error) if error.is_panic() => {
                 Some(JobOutcome::Failed(Failure::of_panic(&*error.into_panic())))
             }
-            // The program's runtime has shut down.
-            Err(_) => job.is_first_to_decide().then_some(JobOutcome::NotBegun),
+            // The worker or the program's runtime has shut down.
+            Err(_) => Some(job.interrupted()),
         }
     }
 }

@@ -94,7 +94,7 @@ impl Worker {
     /// Like [`Worker::run`], for typed tasks. Unless the claim names types and queues, the worker claims those of the tasks, and
     /// the queues take turns.
     pub async fn run_tasks(&self, tasks: Tasks) -> Result<(), ClientError> {
-        self.run_tasks_until(tasks, shutdown_signal()).await
+        self.work_on(tasks, shutdown_signal(), shutdown_signal()).await
     }
 
     /// Like [`Worker::run_tasks`], until `end` is ready.
@@ -106,6 +106,15 @@ impl Worker {
         tasks: Tasks,
         end: impl Future<Output = ()>,
     ) -> Result<(), ClientError> {
+        self.work_on(tasks, end, std::future::pending()).await
+    }
+
+    async fn work_on(
+        &self,
+        tasks: Tasks,
+        end: impl Future<Output = ()>,
+        interrupt: impl Future<Output = ()>,
+    ) -> Result<(), ClientError> {
         assert!(!tasks.handlers.is_empty(), "the worker has no tasks: add them with `Tasks::on`");
         let mut worker = self.clone();
         if worker.claim.work_types.is_empty() && tasks.handlers.len() <= CLAIM_NAMES_MAX {
@@ -116,7 +125,7 @@ impl Worker {
             worker.rotation = Some(Arc::default());
         }
         let tasks = Arc::new(tasks);
-        worker.run_until(move |job| Arc::clone(&tasks).dispatch(job), end).await
+        worker.work(move |job| Arc::clone(&tasks).dispatch(job), end, interrupt).await
     }
 }
 
