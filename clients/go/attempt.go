@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"log/slog"
 	"runtime/debug"
 	"slices"
@@ -47,7 +46,7 @@ type JobInfo struct {
 // Logger returns the worker's logger with the attributes job_id, job_type and job_attempt. With [WorkerConfig].Logs,
 // it also writes to the job's log in the cluster.
 func (j *JobInfo) Logger() *slog.Logger {
-	if j.attempt == nil {
+	if j == nil || j.attempt == nil {
 		return slog.Default()
 	}
 	return j.attempt.logger()
@@ -55,7 +54,7 @@ func (j *JobInfo) Logger() *slog.Logger {
 
 // SetProgress stores any JSON value of up to 256 KiB, which `queue get` and the dashboard show.
 func (j *JobInfo) SetProgress(ctx context.Context, progress any) error {
-	if j.attempt == nil {
+	if j == nil || j.attempt == nil {
 		return errNoJob
 	}
 	return j.attempt.client.call(ctx, j.attempt.post("heartbeat", fields{"progress": progress}), nil)
@@ -200,7 +199,7 @@ func recoverInto(err *error) {
 	if value := recover(); value != nil {
 		// The first frames are those of this function.
 		stack := debug.Stack()
-		*err = fmt.Errorf("panic: %v\n%s", value, stack[max(bytes.Index(stack, []byte("\npanic(")), 0):])
+		*err = &PanicError{value, stack[max(bytes.Index(stack, []byte("\npanic(")), 0):]}
 	}
 }
 

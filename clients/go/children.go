@@ -94,7 +94,7 @@ func gather[R any](ctx context.Context, name string, jobs []NewJob[R], hasDigest
 		option(&config)
 	}
 	deadline := deadlineAfter(config.timeout)
-	specs, err := specsOf(ctx, c.client, jobs)
+	specs, err := specsOf(ctx, c.client, jobs, 1)
 	if err != nil {
 		return nil, c.abort(Refuse(err))
 	}

@@ -71,25 +71,43 @@ func (e *JobError) Error() string {
 	return fmt.Sprintf("quorate: job %s ended as %s: %s", e.Job.ID, e.Job.State, e.Job.Error)
 }
 
+// PanicError is the error of a handler or step that has panicked, as a middleware gets it.
+type PanicError struct {
+	// Value is the argument of panic.
+	Value any
+	Stack []byte
+}
+
+func (e *PanicError) Error() string { return fmt.Sprintf("panic: %v\n%s", e.Value, e.Stack) }
+
 // Refuse wraps an error so that the job, or the step, fails without further attempts.
-func Refuse(err error) error { return &verdict{err: err, final: true} }
+func Refuse(err error) error { return &Verdict{err: err, final: true} }
 
 // RetryAfter wraps an error so that the next attempt of the job, or of the step, starts after delay instead of the backoff.
-func RetryAfter(err error, delay time.Duration) error { return &verdict{err: err, delay: &delay} }
+func RetryAfter(err error, delay time.Duration) error { return &Verdict{err: err, delay: &delay} }
 
 // Snooze returns an error that runs the job, or the step, again after delay, without using an attempt.
-func Snooze(delay time.Duration) error { return &verdict{delay: &delay, snooze: true} }
+func Snooze(delay time.Duration) error { return &Verdict{delay: &delay, snooze: true} }
 
-// A verdict is an error that says what happens next.
-type verdict struct {
+// Verdict is the error of [Refuse], [RetryAfter] and [Snooze]. A middleware or a test finds it with [errors.As].
+type Verdict struct {
 	err           error
 	delay         *time.Duration
 	final, snooze bool
 }
 
-func (v *verdict) Unwrap() error { return v.err }
+// IsRefusal reports whether the error came from [Refuse].
+func (v *Verdict) IsRefusal() bool { return v.final }
 
-func (v *verdict) Error() string {
+// IsSnooze reports whether the error came from [Snooze], so that it is no failure.
+func (v *Verdict) IsSnooze() bool { return v.snooze }
+
+// Delay returns the delay of [RetryAfter] or [Snooze], or else 0.
+func (v *Verdict) Delay() time.Duration { return *cmp.Or(v.delay, new(time.Duration)) }
+
+func (v *Verdict) Unwrap() error { return v.err }
+
+func (v *Verdict) Error() string {
 	switch {
 	case v.err != nil:
 		return v.err.Error()
@@ -100,13 +118,13 @@ func (v *verdict) Error() string {
 }
 
 // verdictOf returns the outermost verdict in err.
-func verdictOf(err error) verdict {
-	var found *verdict
+func verdictOf(err error) Verdict {
+	var found *Verdict
 	if errors.As(err, &found) {
 		return *found
 	}
 	var step *StepError
-	return verdict{final: errors.As(err, &step) || errors.Is(err, ErrWaitTimedOut)}
+	return Verdict{final: errors.As(err, &step) || errors.Is(err, ErrWaitTimedOut)}
 }
 
 // describe returns an error's text, which is never empty.

@@ -7,8 +7,12 @@ import (
 	"maps"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
+	"unicode/utf8"
 )
+
+const tagsMax, tagBytesMax, payloadBytesMax, payloadDepthMax = 16, 256, 1 << 20, 125
 
 var (
 	idPattern    = regexp.MustCompile(`^[\w.:-]{1,128}$`)
@@ -115,16 +119,70 @@ func UniqueKey(key string, mode OnDuplicate) Option {
 	return func(s *jobSpec) { s.Unique, s.OnDuplicate = key, cmp.Or(mode, Skip) }
 }
 
-// validate finds the mistakes that a server would reject, so that an outbox doesn't commit them.
-func (s *jobSpec) validate() error {
-	isKey := func(key string) bool { return len(key) <= 4096 && keyPattern.MatchString(key) }
-	tags, hasLongTag := 0, false
-	for key, value := range s.Tags {
-		// Trace tags have their own limits.
-		if key != "traceparent" && key != "tracestate" && key != "baggage" && key != "sentry-trace" {
-			tags, hasLongTag = tags+1, hasLongTag || len(key) > 256 || len(value) > 256
+// textBytes returns the length of a text as it is sent: JSON replaces each invalid byte with three.
+func textBytes(text string) int {
+	if utf8.ValidString(text) {
+		return len(text)
+	}
+	return len(string([]rune(text)))
+}
+
+// fitTraceTags shortens or drops the trace tags for which a server would reject the job. It leaves room for reserved tags.
+func (s *jobSpec) fitTraceTags(reserved int) {
+	names := []string{"traceparent", "sentry-trace", "tracestate", "baggage"} // The most important come first.
+	given := s.Tags
+	if !slices.ContainsFunc(names, func(name string) bool { _, has := given[name]; return has }) {
+		return
+	}
+	if s.Unique != "" {
+		reserved++
+	}
+	s.Tags = maps.Clone(given)
+	maps.DeleteFunc(s.Tags, func(name, _ string) bool { return slices.Contains(names, name) })
+	for _, name := range names {
+		value, has := given[name]
+		if textBytes(value) > tagBytesMax && (name == "tracestate" || name == "baggage") {
+			kept := ""
+			for _, member := range strings.Split(value, ",") {
+				if textBytes(kept+member) <= tagBytesMax {
+					kept += member + ","
+				}
+			}
+			value, has = strings.TrimSuffix(kept, ","), kept != ""
+		}
+		if has && textBytes(value) <= tagBytesMax && len(s.Tags)+reserved < tagsMax {
+			s.Tags[name] = value
 		}
 	}
+}
+
+// isTooDeep reports whether valid JSON is nested deeper than a request allows.
+func isTooDeep(payload []byte) bool {
+	depth, isInString := 0, false
+	for i := 0; i < len(payload) && depth <= payloadDepthMax; i++ {
+		switch b := payload[i]; {
+		case b == '\\':
+			i++
+		case b == '"':
+			isInString = !isInString
+		case !isInString && (b == '[' || b == '{'):
+			depth++
+		case !isInString && (b == ']' || b == '}'):
+			depth--
+		}
+	}
+	return depth > payloadDepthMax
+}
+
+// validate finds the mistakes that a server would reject, so that an outbox doesn't commit them. A test runs the shared
+// cases of clients/conformance/jobs.txt.
+func (s *jobSpec) validate() error {
+	isKey := func(key string) bool { return textBytes(key) <= 4096 && keyPattern.MatchString(key) }
+	tags, hasLongTag := len(s.Tags), false
+	for key, value := range s.Tags {
+		hasLongTag = hasLongTag || textBytes(key) > tagBytesMax || textBytes(value) > tagBytesMax && (key != "unique" || textBytes(value) > 4096)
+	}
+	_, hasUniqueTag := s.Tags["unique"]
 	if s.Unique != "" {
 		tags++
 	}
@@ -135,7 +193,11 @@ func (s *jobSpec) validate() error {
 		{!typePattern.MatchString(s.Type), "the task's name must be 1 to 64 characters of A-Z a-z 0-9 . _ -"},
 		{!queuePattern.MatchString(s.Queue), "Queue must be 1 to 128 characters of A-Z a-z 0-9 . _ -"},
 		{s.ID != "" && !idPattern.MatchString(s.ID), "ID must be 1 to 128 characters of A-Z a-z 0-9 . _ : -"},
-		{len(s.Payload) > 1<<20, "the arguments exceed 1 MiB of JSON: pass a reference instead"},
+		{len(s.Payload) > payloadBytesMax, "the arguments exceed 1 MiB of JSON: pass a reference instead"},
+		{!utf8.Valid(s.Payload) || isTooDeep(s.Payload), "the arguments must be UTF-8, nested at most 125 levels deep"},
+		{s.RunAt >= 1<<53, "RunAt is too far in the future"},
+		{slices.Contains(s.DependsOn, s.ID) && s.ID != "", "DependsOn must not have the job's own ID"},
+		{s.Unique != "" && hasUniqueTag, `Unique can't be combined with the tag "unique"`},
 		{s.Priority != nil && (*s.Priority < 0 || *s.Priority > 100), "Priority must be from 0 to 100"},
 		{s.MaxAttempts != nil && (*s.MaxAttempts < 1 || *s.MaxAttempts > 1000), "MaxAttempts must be from 1 to 1000"},
 		{s.Lease != 0 && (s.Lease < 100 || s.Lease > millis(12*time.Hour)), "Lease must be from 100ms to 12h"},
@@ -143,8 +205,8 @@ func (s *jobSpec) validate() error {
 		{len(s.DependsOn) > 1000 || slices.ContainsFunc(s.DependsOn, func(id string) bool { return !idPattern.MatchString(id) }),
 			"DependsOn must have at most 1000 ids of jobs"},
 		{!isKey(s.Group) || !isKey(s.Share), "Group and Share must have at most 4096 bytes, without control characters"},
-		{tags > 16 || hasLongTag, "Tags must have at most 16 keys and values of at most 256 bytes, and Unique uses one of them"},
-		{len(s.Unique) > 4096, "UniqueKey must have at most 4096 bytes"},
+		{tags > tagsMax || hasLongTag, "Tags must have at most 16 keys and values of at most 256 bytes, and Unique uses one of them"},
+		{textBytes(s.Unique) > 4096, "UniqueKey must have at most 4096 bytes"},
 		{s.Unique != "" && len(s.DependsOn) > 0, "Unique can't be combined with DependsOn"},
 		{!slices.Contains([]OnDuplicate{"", Skip, Follow, Replace}, s.OnDuplicate), "OnDuplicate must be Skip, Follow or Replace"},
 	} {

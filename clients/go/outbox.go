@@ -1,15 +1,18 @@
 package quorate
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"database/sql"
 	"fmt"
+	"unicode/utf16"
+	"unicode/utf8"
 )
 
 // AddTx inserts a job into the PostgreSQL table quorate_outbox, and returns the job's id. If the transaction commits,
 // `queue outbox relay` enqueues the job. If it rolls back, the job never exists. The cluster doesn't know the id
-// before the relay has added the job.
+// before the relay has added the job. For tracing, pass the option [Client.ContextTags].
 func (t Task[A, R]) AddTx(ctx context.Context, tx *sql.Tx, args A, options ...Option) (string, error) {
 	job := t.Job(args, options...)
 	job.spec.ID = cmp.Or(job.spec.ID, newID())
@@ -35,5 +38,23 @@ func (j NewJob[R]) outboxJSON() (string, error) {
 		return "", j.err
 	}
 	data, err := marshal(j.spec)
-	return string(data), err
+	// Escapes count towards the limit, and must not get a valid job rejected.
+	if len(asciiJSON(j.spec.Payload)) > payloadBytesMax {
+		return string(data), err
+	}
+	return asciiJSON(data), err
+}
+
+// asciiJSON escapes all other characters. pgx doesn't tell PostgreSQL that it sends UTF-8, so a database with another
+// encoding would misread them.
+func asciiJSON(data []byte) string {
+	escaped := make([]byte, 0, len(data))
+	for _, unit := range utf16.Encode(bytes.Runes(data)) {
+		if unit < utf8.RuneSelf {
+			escaped = append(escaped, byte(unit))
+		} else {
+			escaped = fmt.Appendf(escaped, `\u%04x`, unit)
+		}
+	}
+	return string(escaped)
 }

@@ -52,7 +52,8 @@ func newPool(client *Client, config WorkerConfig, handlers map[string]handler, q
 	}
 }
 
-func (p *pool) run(ctx context.Context) error {
+// run works until ctx ends. The end of interrupt cuts the drain short.
+func (p *pool) run(ctx, interrupt context.Context) error {
 	var stopClaims, stopHandlers, stopCalls context.CancelCauseFunc
 	p.claiming, stopClaims = context.WithCancelCause(ctx)
 	p.calling, stopCalls = context.WithCancelCause(context.WithoutCancel(ctx))
@@ -70,9 +71,12 @@ func (p *pool) run(ctx context.Context) error {
 
 	err := p.claimJobs()
 	stopClaims(nil)
-	drain := time.AfterFunc(p.config.DrainTimeout, func() { stopHandlers(ErrShutdown) })
+	p.log.Info("shutting down after the running jobs", "drain_timeout", p.config.DrainTimeout)
+	drain, endDrain := context.WithTimeout(interrupt, p.config.DrainTimeout)
+	stopWatching := context.AfterFunc(drain, func() { stopHandlers(ErrShutdown) })
 	p.attempts.Wait()
-	drain.Stop()
+	stopWatching()
+	endDrain()
 	stopHandlers(nil)
 	if err == nil && p.client.servers.hasResponded() {
 		exiting, cancel := context.WithTimeout(p.calling, time.Second)

@@ -50,11 +50,11 @@ func (a *attempt) complete(result json.RawMessage) {
 	}
 	// Alone, the job gets its own error, and no other job's result is in its way.
 	if err := a.settle("complete", fields{"result": item.Result}, nil); err != nil {
-		a.fail(fmt.Errorf("the servers rejected the result: %w", err), verdict{final: true})
+		a.fail(fmt.Errorf("the servers rejected the result: %w", err), Verdict{final: true})
 	}
 }
 
-func (a *attempt) fail(err error, verdict verdict) {
+func (a *attempt) fail(err error, verdict Verdict) {
 	message := describe(err)
 	if errors.Is(a.ctx.Err(), context.DeadlineExceeded) {
 		message = "the job's timeout was reached: " + message

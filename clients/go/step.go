@@ -184,7 +184,7 @@ func (c *call) invokeStep(
 
 // onError handles a failed attempt. Unless the returned error is final, it has waited until the next attempt is due.
 func (c *call) onError(err error, last savedError, attempts int) (savedError, error) {
-	var verdict verdict
+	var verdict Verdict
 	if found := &verdict; errors.As(err, &found) {
 		verdict = *found
 	}

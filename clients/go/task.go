@@ -26,9 +26,10 @@ type Task[A, R any] struct {
 	options []Option
 }
 
-// NewTask declares a task. The options apply to all jobs that this value enqueues.
+// NewTask declares a task. The options apply to all jobs that this value enqueues. A job's type can't have a colon, so
+// the name "email:deliver" becomes "email.deliver".
 func NewTask[A, R any](name string, options ...Option) Task[A, R] {
-	return Task[A, R]{name, slices.Clone(options)}
+	return Task[A, R]{strings.ReplaceAll(name, ":", "."), slices.Clone(options)}
 }
 
 // Name returns the task's name.
@@ -50,6 +51,7 @@ func (t Task[A, R]) Job(args A, options ...Option) NewJob[R] {
 	if spec.OnDuplicate != "" && spec.Unique == "" {
 		spec.Unique = uniqueKey(spec.Payload)
 	}
+	spec.fitTraceTags(0)
 	return NewJob[R]{spec, spec.validate()}
 }
 
@@ -61,21 +63,31 @@ func (t Task[A, R]) spec(options []Option) jobSpec {
 	return spec
 }
 
-// specsOf returns the jobs' specs, with the tags of the client's hook.
-func specsOf[R any](ctx context.Context, c *Client, jobs []NewJob[R]) ([]jobSpec, error) {
+// ContextTags returns an option with the tags of [Config].Tags, for [Task.AddTx] and [Task.OutboxJSON], which have no
+// client. The job's own tags override them.
+func (c *Client) ContextTags(ctx context.Context) Option {
 	var tags map[string]string
 	if c.config.Tags != nil {
 		tags = c.config.Tags(ctx)
 	}
-	specs := make([]jobSpec, len(jobs))
+	return func(s *jobSpec) {
+		if own := s.Tags; len(tags) > 0 {
+			s.Tags = tags
+			Tags(own)(s)
+		}
+	}
+}
+
+// specsOf returns the jobs' specs, with the tags of the client's hook. The server adds reserved tags of its own.
+func specsOf[R any](ctx context.Context, c *Client, jobs []NewJob[R], reserved int) ([]jobSpec, error) {
+	specs, addTags := make([]jobSpec, len(jobs)), c.ContextTags(ctx)
 	for i, job := range jobs {
 		if job.err != nil {
 			return nil, job.err
 		}
-		if specs[i] = job.spec; len(tags) > 0 {
-			specs[i].Tags = tags
-			Tags(job.spec.Tags)(&specs[i])
-		}
+		specs[i] = job.spec
+		addTags(&specs[i])
+		specs[i].fitTraceTags(reserved)
 	}
 	return specs, nil
 }
@@ -97,12 +109,14 @@ type Added[R any] struct {
 	// Duplicate is true if the job already existed. That includes a retry after a lost response.
 	Duplicate bool
 	client    *Client
+	// mayBeInOutbox means that the cluster may not know the job yet.
+	mayBeInOutbox bool
 }
 
 // Add enqueues a job. When it returns without an error, a majority of the servers has stored the job.
 // Concurrent calls share requests, but succeed or fail separately.
 func (t Task[A, R]) Add(ctx context.Context, c *Client, args A, options ...Option) (Added[R], error) {
-	specs, err := specsOf(ctx, c, []NewJob[R]{t.Job(args, options...)})
+	specs, err := specsOf(ctx, c, []NewJob[R]{t.Job(args, options...)}, 0)
 	if err != nil {
 		return Added[R]{}, err
 	}
@@ -111,16 +125,19 @@ func (t Task[A, R]) Add(ctx context.Context, c *Client, args A, options ...Optio
 	if err := c.call(ctx, post("/work/add_batch", &specs[0]), &result); err != nil {
 		return Added[R]{}, err
 	}
-	return Added[R]{result.ID, result.Duplicate, c}, nil
+	return Added[R]{result.ID, result.Duplicate, c, false}, nil
 }
 
-// Added returns the task's job with this id, to wait for its result.
-func (t Task[A, R]) Added(c *Client, id string) Added[R] { return Added[R]{ID: id, client: c} }
+// Added returns the task's job with this id, to wait for its result. If the cluster doesn't know the id,
+// [Added.Result] gives the outbox's relay five seconds to add it.
+func (t Task[A, R]) Added(c *Client, id string) Added[R] {
+	return Added[R]{ID: id, client: c, mayBeInOutbox: true}
+}
 
 // AddBatch enqueues jobs in order, in atomic requests of up to 1,000 jobs and about 1 MiB. After an error, it also
 // returns the jobs of the earlier requests.
 func AddBatch[R any](ctx context.Context, c *Client, jobs []NewJob[R]) ([]Added[R], error) {
-	specs, err := specsOf(ctx, c, jobs)
+	specs, err := specsOf(ctx, c, jobs, 0)
 	if err != nil {
 		return nil, err
 	}
@@ -142,7 +159,7 @@ func AddBatch[R any](ctx context.Context, c *Client, jobs []NewJob[R]) ([]Added[
 			if item.Code != "" {
 				return added, atItem(&item.APIError, offset, len(specs))
 			}
-			added = append(added, Added[R]{item.ID, item.Duplicate, c})
+			added = append(added, Added[R]{item.ID, item.Duplicate, c, false})
 		}
 	}
 	return added, nil
@@ -165,10 +182,17 @@ func atItem(err error, offset, total int) error {
 
 // Result waits until the job has finished or the context ends. It returns a [*JobError] unless the job completes.
 func (a Added[R]) Result(ctx context.Context) (result R, err error) {
-	status := &JobStatus{}
+	status, begun := &JobStatus{}, time.Now()
 	for pause := time.Duration(0); !status.Finished(); pause = backoffMin {
 		sleep(ctx, pause) // A server that is shutting down responds at once.
-		if status, err = a.client.get(ctx, a.ID, longPoll); err != nil {
+		status, err = a.client.get(ctx, a.ID, longPoll)
+		for a.mayBeInOutbox && rejection(err).Code == "not_found" {
+			if time.Since(begun) > 5*time.Second || !sleep(ctx, 100*time.Millisecond) {
+				return result, fmt.Errorf("waiting for job %s, which may still be in an outbox: %w", a.ID, err)
+			}
+			status, err = a.client.get(ctx, a.ID, longPoll)
+		}
+		if err != nil {
 			return result, fmt.Errorf("waiting for job %s: %w", a.ID, err)
 		}
 	}
@@ -214,6 +238,7 @@ func (t Task[A, R]) SetSchedule(ctx context.Context, c *Client, name string, sch
 	if job.err != nil {
 		return job.err
 	}
+	job.spec.fitTraceTags(1)
 	body := struct {
 		Cron     string  `json:"cron,omitempty"`
 		TimeZone string  `json:"time_zone,omitempty"`

@@ -8,10 +8,12 @@ import (
 	"log/slog"
 	"maps"
 	"os"
+	"os/signal"
 	"regexp"
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 )
 
@@ -69,6 +71,7 @@ func NewWorker(client *Client, config WorkerConfig) *Worker {
 // do arguments of another type. A result over 256 KiB of JSON fails the job.
 func (t Task[A, R]) Handle(w *Worker, handle func(ctx context.Context, job *Job[A]) (R, error)) {
 	spec := t.spec(nil)
+	spec.fitTraceTags(0)
 	if err := spec.validate(); err != nil {
 		panic(err)
 	}
@@ -95,8 +98,32 @@ func (t Task[A, R]) Handle(w *Worker, handle func(ctx context.Context, job *Job[
 // Run returns once all handlers have, and leaves no goroutine behind.
 //
 // Run outlasts outages. It returns an error only if the configuration is invalid or the servers reject its claims, for
-// example because the access token was revoked. Handlers get the values of ctx. For signals, use [os/signal.NotifyContext].
-func (w *Worker) Run(ctx context.Context) error {
+// example because the access token was revoked. Handlers get the values of ctx. It handles no signals.
+func (w *Worker) Run(ctx context.Context) error { return w.run(ctx, context.Background()) }
+
+// RunUntilSignal is like [Worker.Run], and also shuts down on SIGTERM or Ctrl-C. A second signal ends the drain at once,
+// and a third one has its default effect.
+func (w *Worker) RunUntilSignal(ctx context.Context) error {
+	signals := make(chan os.Signal, 2)
+	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
+	defer signal.Stop(signals)
+	ctx, stop := context.WithCancel(ctx)
+	interrupt, stopDrain := context.WithCancel(context.Background())
+	defer stopDrain()
+	go func() {
+		defer signal.Stop(signals)
+		for _, next := range []context.CancelFunc{stop, stopDrain} {
+			select {
+			case <-signals:
+			case <-interrupt.Done():
+			}
+			next()
+		}
+	}()
+	return w.run(ctx, interrupt)
+}
+
+func (w *Worker) run(ctx, interrupt context.Context) error {
 	config := w.config
 	config.Concurrency, config.DrainTimeout = cmp.Or(config.Concurrency, 1), cmp.Or(config.DrainTimeout, 30*time.Second)
 	config.Name, config.Logger = cmp.Or(config.Name, defaultWorkerName()), cmp.Or(config.Logger, slog.Default())
@@ -111,7 +138,7 @@ func (w *Worker) Run(ctx context.Context) error {
 	}
 	client := w.client.withOwnConnections()
 	defer client.Close()
-	return newPool(client, config, handlers, queues).run(ctx)
+	return newPool(client, config, handlers, queues).run(ctx, interrupt)
 }
 
 func defaultWorkerName() string {

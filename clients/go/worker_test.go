@@ -256,3 +256,20 @@ func TestGoexitInAStepFailsTheJob(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestMiddlewareTellsErrorsApart(t *testing.T) {
+	var verdict *quorate.Verdict
+	equal(t, errors.As(quorate.Snooze(time.Second), &verdict) && verdict.IsSnooze() && verdict.Delay() == time.Second, true)
+	equal(t, errors.As(quorate.Refuse(nil), &verdict) && verdict.IsRefusal() && verdict.Delay() == 0, true)
+	_, err := quoratetest.Run(t, func(context.Context, *quorate.Job[int]) (int, error) { panic(7) }, 0)
+	var panicked *quorate.PanicError
+	equal(t, errors.As(err, &panicked) && panicked.Value == 7, true)
+	equal(t, (&quorate.Job[int]{}).Logger(), quoratetest.Job(1).Logger())
+}
+
+func TestResultWaitsForTheRelay(t *testing.T) {
+	ctx, client := setUp(t)
+	task := work(t, client, quorate.WorkerConfig{}, func(context.Context, *quorate.Job[any]) (int, error) { return 7, nil })
+	time.AfterFunc(300*time.Millisecond, func() { _, _ = task.Add(ctx, client, nil, quorate.ID("late")) })
+	equal(t, must(task.Added(client, "late").Result(ctx)), 7)
+}

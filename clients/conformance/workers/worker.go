@@ -6,9 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
-	"os/signal"
 	"strings"
-	"syscall"
 	"time"
 
 	"quorate.invalid/quorate"
@@ -71,8 +69,6 @@ func steps(ctx context.Context, job *quorate.Job[args]) (any, error) {
 }
 
 func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
-	defer stop()
 	client, err := quorate.NewClient(quorate.Config{})
 	if err != nil {
 		log.Fatal(err)
@@ -82,7 +78,7 @@ func main() {
 		quorate.NewTask[args, any](name, quorate.Queue("first")).Handle(worker, work)
 	}
 	quorate.NewTask[args, any]("other", quorate.Queue("second")).Handle(worker, work)
-	if err := worker.Run(ctx); err != nil {
+	if err := worker.RunUntilSignal(context.Background()); err != nil {
 		log.Fatal(err)
 	}
 }

@@ -44,6 +44,11 @@ func Child[A, R any](task quorate.Task[A, R], run func(args A) (R, error)) Optio
 	}
 }
 
+// Job returns the first attempt of a job with the id "test", for calling a handler without steps directly.
+func Job[A any](args A) *quorate.Job[A] {
+	return &quorate.Job[A]{JobInfo: &quorate.JobInfo{ID: "test", Queue: "default", Attempt: 1, MaxAttempts: 3}, Args: args}
+}
+
 // Run runs one attempt of a job with a real worker, but without a server, and returns the handler's result or error.
 // Arguments and results pass through JSON.
 //
