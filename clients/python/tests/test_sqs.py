@@ -9,7 +9,7 @@ from pathlib import Path
 import boto3
 import pytest
 from botocore.exceptions import ClientError
-from servers import Server, program, until
+from servers import Authority, Server, program, until
 
 PAGE = (Path(__file__).parents[3] / "docs/sqs.md").read_text()
 
@@ -55,6 +55,19 @@ def test_boto3(own_server):
 
 def test_the_aws_cli():
     assert '"Body": "hello"' in run("bash", "-ec", PAGE.split("<!-- aws cli -->\n```sh\n")[1].split("```")[0])
+
+
+@pytest.mark.skipif("SQS_SDKS" not in os.environ, reason="the nightly run builds these SDKs")
+@pytest.mark.parametrize("language", ["java", "go"])
+def test_compiled_sdks(own_server, language):
+    built = Path(os.environ["SQS_SDKS"])
+    Path("lib").symlink_to(built / "lib")
+    Path("Shop.java").write_text(PAGE.split("```java\n")[1].split("```")[0])
+    # As during a key rotation, the cluster's certificate is the second one.
+    Path("queue-ca.pem").write_text(Authority().file(Path()).read_text() + own_server.authority().read_text())
+    java = PAGE.split("<!-- java -->\n```sh\n")[1].split("```")[0]
+    assert run("bash", "-ec", java if language == "java" else built / "shop") == "hello\n"
+    assert own_server.operate("list", "--queue", "orders", "--state", "completed")
 
 
 def test_boto3_raises_its_own_errors(own_server):

@@ -187,10 +187,12 @@ fn text(name: &str, json: &[u8]) -> Result<String, Failure> {
     text.ok_or_else(|| invalid(format!("{name} must be a string of whole Unicode characters.")))
 }
 
-/// The response to a batch: the result of each entry, with its id.
+/// The response to a batch: the result of each entry, with its id. Amazon omits an empty list only for sends, and Java's
+/// `hasFailed()` is true whenever the list exists.
 pub(super) fn batch_response<T: Serialize>(
     ids: &[String],
     results: Vec<Result<T, Failure>>,
+    is_send: bool,
 ) -> Reply {
     #[derive(Serialize)]
     #[serde(rename_all = "PascalCase")]
@@ -202,18 +204,23 @@ pub(super) fn batch_response<T: Serialize>(
     #[derive(Serialize)]
     #[serde(rename_all = "PascalCase")]
     struct BatchResponse<'id, T> {
-        successful: Vec<BatchEntry<'id, T>>,
-        failed: Vec<serde_json::Value>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        successful: Option<Vec<BatchEntry<'id, T>>>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        failed: Option<Vec<serde_json::Value>>,
     }
 
-    let mut batch = BatchResponse { successful: Vec::new(), failed: Vec::new() };
+    let (mut successful, mut failed) = (Vec::new(), Vec::new());
     for (id, result) in ids.iter().zip(results) {
         match result {
-            Ok(result) => batch.successful.push(BatchEntry { id, result }),
-            Err(failure) => batch.failed.push(errors::of_entry(id, &failure)),
+            Ok(result) => successful.push(BatchEntry { id, result }),
+            Err(failure) => failed.push(errors::of_entry(id, &failure)),
         }
     }
-    Reply::ok(&batch)
+    Reply::ok(&BatchResponse {
+        successful: Some(successful).filter(|it| !is_send || !it.is_empty()),
+        failed: Some(failed).filter(|it| !is_send || !it.is_empty()),
+    })
 }
 
 /// The response of calls that have nothing to return.

@@ -88,7 +88,7 @@ async fn batch(
     let queue = sqs.queue(&request, Consistency::Stale).await?;
     let (ids, entries) = request.entries()?;
     drop(request);
-    Ok(batch_response(&ids, act(sqs, &queue, entries, verb).await?))
+    Ok(batch_response(&ids, act(sqs, &queue, entries, verb).await?, false))
 }
 
 async fn act(

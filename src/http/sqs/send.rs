@@ -104,6 +104,7 @@ pub(super) async fn send_batch(sqs: &SqsCall, request: RawJsonFields) -> Result<
     Ok(batch_response(
         &ids,
         done.map(|done| done.and_then(|(outcome, sent)| sent.after(outcome, &queue))).collect(),
+        true,
     ))
 }
 

@@ -106,6 +106,7 @@ async fn attributes_come_back_unchanged_and_their_md5_covers_those_that_are_retu
     });
     let entry = json!({"Id": "1", "MessageBody": "a", "MessageAttributes": attributes});
     let sent = sqs.ok("SendMessageBatch", "q", json!({"Entries": [entry]})).await;
+    assert_eq!(sent.get("Failed"), None);
     assert_eq!(sent["Successful"][0]["MD5OfMessageAttributes"], "016ebe813b3b3b582434e50b77862c6b");
     let all = sqs.receive("q", json!({"VisibilityTimeout": 0})).await.remove(0);
     assert_eq!(
