@@ -14,7 +14,7 @@ from typing import Any
 from rig import TIMEOUT, Message, Rig, address_of, expect, listener, serve
 
 CASES: list[Callable[[Rig], None]] = []
-#: The last of the duties that every worker has, and the last that isn't about steps.
+#: The last of the duties that every worker has, and the last before those about steps.
 BASIC, PRODUCTION = 11, 17
 #: How late a worker on a busy machine may be, s.
 _TOLERANCE = 0.5
@@ -412,3 +412,17 @@ def _unsaved(rig: Rig) -> None:
     expect(rig.printed("step a second") > min([*marks, rejections[0] + 2]), "the next step ran before a save or a mark")
     _resume(rig)
     _ran_once(rig, "step a first", "step a second")
+
+
+@_case
+def _second_signal(rig: Rig) -> None:
+    """Requeue running jobs on a second signal."""
+    rig.add("a", "sleep", {"seconds": 100})
+    rig.start_worker()
+    rig.printed("start a")
+    rig.worker.terminate()
+    time.sleep(1)
+    rig.worker.terminate()
+    rig.until(lambda: rig.worker.poll() is not None, "the worker didn't exit after the second SIGTERM", 15)
+    job = rig.call("POST /work/claim", node_id="suite", queues=["first"], wait_ms=3000)["work"]
+    expect(job and job["attempt"] == 1, "the job wasn't requeued, or has used an attempt")

@@ -193,10 +193,19 @@ def listen() -> None:
         beat([it for it in list(running.values()) if not it.lost.is_set()], 20_000)
 
 
+def stop(*_: object) -> None:
+    """Stop claiming. At the second signal, also requeue the running jobs."""
+    if stopping.is_set() and duty(24):
+        for attempt in list(running.values()):
+            attempt.lost.set()
+            attempt.post("release")
+    stopping.set()
+
+
 def main() -> None:
     """Work until SIGTERM."""
     if duty(14):
-        signal.signal(signal.SIGTERM, lambda *_: stopping.set())
+        signal.signal(signal.SIGTERM, stop)
     for loop in keep_leases, listen:
         threading.Thread(target=loop, daemon=True).start()
     queues, request_id = ["first", "second"], uuid.uuid4().hex
@@ -217,6 +226,8 @@ def main() -> None:
             else:
                 running[job["token"]] = attempt
                 threading.Thread(target=attempt.run).start()
+    while running:
+        time.sleep(0.05)
 
 
 if __name__ == "__main__":

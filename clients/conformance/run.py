@@ -47,7 +47,7 @@ def _check(binary: Path, duty: int, command: list[str], *, must_fail: bool) -> t
 def _main() -> bool:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("queue", help="the program `queue`")
-    parser.add_argument("--duties", type=_duties, default="all", help="basic, production (all but steps), all, or a list: 3,5")
+    parser.add_argument("--duties", type=_duties, default="all", help="basic, production (1 to 17), all, or a list: 3,5")
     parser.add_argument("--parallel", type=int, default=6, help="the number of cases at a time (default: 6)")
     parser.add_argument("--controls", action="store_true", help="check the suite: each case must fail if its duty is omitted")
     split = sys.argv.index("--") if "--" in sys.argv else len(sys.argv)

@@ -529,3 +529,39 @@ async fn each_item_of_a_batch_that_is_not_atomic_answers_for_itself() {
     assert_eq!(added["items"][3], json!({"work_id": "known", "duplicate": true}));
     assert_eq!(added["items"][4], json!({"work_id": "c", "duplicate": false}));
 }
+
+/// The Rust client and the relay have no rules of their own: they send whatever `AddRequest` parses.
+#[tokio::test(flavor = "multi_thread")]
+async fn shared_cases_get_their_verdicts() {
+    let site = TestNode::start().await;
+    let client = crate::rust_tasks::client_of(&site).await;
+    site.add(json!({"work_id": "known"})).await;
+    let cases = include_str!("../../clients/conformance/jobs.txt").lines();
+    for case in cases.filter(|line| !line.starts_with('#')) {
+        let (verdict, fields) = case.split_once(' ').unwrap();
+        let expand = |piece: &str| match piece.rsplit_once('*') {
+            Some((text, count)) => text.repeat(count.parse().unwrap()),
+            None => piece.to_owned(),
+        };
+        let fields: String = fields.split(['<', '>']).map(expand).collect();
+        let payload = if fields.contains("payload") { "" } else { r#","payload":0"# };
+        let job = format!("{{{fields}{payload}}}");
+        let is_added = match quorate::wire::AddRequest::parse(job.as_bytes()) {
+            Ok(job) => client.add_unless_full(&[&job]).await.is_ok(),
+            Err(_) => false,
+        };
+        assert_eq!(is_added, verdict == "valid", "{case}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn payload_beyond_its_queues_limit_is_not_retryable() {
+    let site = TestNode::start().await;
+    let client = crate::rust_tasks::client_of(&site).await;
+    site.until_upgraded().await;
+    site.put("/queues/default", r#"{"max_bytes": 10}"#).await;
+    let jobs = ["a", "0123456789"].map(|it| quorate::wire::AddRequest::new(&it).unwrap());
+    let error = client.add_unless_full(&[&jobs[0], &jobs[1]]).await.unwrap_err().to_string();
+    assert!(error.contains("items[1]") && error.contains("is 12 bytes"), "{error}");
+    assert!(error.contains("is 10.") && error.contains("payload_too_large"), "{error}");
+}

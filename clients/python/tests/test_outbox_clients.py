@@ -117,6 +117,17 @@ def test_invalid_job_raises_before_the_insert(database):
     assert column(database) == []
 
 
+def test_shared_cases_get_the_servers_verdicts(monkeypatch):
+    monkeypatch.setattr(quorate._outbox, "as_sent", lambda payload, fields: fields | {"payload": payload})
+    for case in (REPOSITORY / "clients/conformance/jobs.txt").read_text().splitlines()[2:]:
+        verdict, fields = re.sub(r"<(.*?)\*(\d+)>", lambda it: it[1] * int(it[2]), case).split(maxsplit=1)
+        try:
+            is_valid = bool(quorate._outbox.outbox_json({"payload": 0} | json.loads(f"{{{fields}}}")))
+        except quorate.ApiError:
+            is_valid = False
+        assert is_valid == (verdict == "valid"), case
+
+
 def test_results_are_arguments(database, client, start):
     own = quorate.App()
     double = own.task(type="double", queue="doubles")(lambda it: 2 * it)
@@ -268,6 +279,11 @@ def test_django_passes_a_password_file_to_the_relay(project, monkeypatch):
     Path("pgpass").write_text("*:*:*:relay:" + re.sub(r"[:\\]", r"\\\g<0>", PASSWORD))
     project("DATABASES['default'] |= {'PASSWORD': '', 'OPTIONS': {'passfile': 'pgpass'}}")
     assert manage("quorate_relay", "--check").stdout == "waiting 0\nrejected 0\n"
+
+
+def test_django_passes_restrictions_to_the_relay(project):
+    project("DATABASES['default']['OPTIONS'] = {'sslcrl': 'root.crl'}")
+    assert "`sslcrl` isn't supported" in manage("quorate_relay", "--check").stderr
 
 
 def test_django_relays_the_backend_that_has_the_outbox(project):

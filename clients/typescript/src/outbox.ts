@@ -34,6 +34,6 @@ export function jobJson({ payload, ...options }: NewJob, tracer: Tracer | undefi
 
 function validatedJson(body: RawJob): string {
   const text = JSON.stringify(body);
-  validate(JSON.parse(text) as RawJob, () => true);
+  validate(JSON.parse(text) as RawJob, (id) => id !== body.work_id);
   return text;
 }

@@ -5,9 +5,10 @@ import { withOptionNames } from "./field-names.js";
 import type { RawJob } from "./jobs.js";
 import { isTextWithin, TAG_BYTES_MAX, TAGS_MAX } from "./tags.js";
 
-const CENTURY = 36_525 * 86_400_000;
+const CENTURY = 36_500 * 86_400_000;
 const KEY_BYTES_MAX = 4096;
 const PAYLOAD_BYTES_MAX = 1 << 20;
+const PAYLOAD_DEPTH_MAX = 125;
 
 /** What a field must be, in words and as a check. */
 type Rule = [wanted: string, isValid: (value: unknown) => boolean];
@@ -20,15 +21,29 @@ const integer = (min: number, max: number): Rule =>
 const isObject = (value: unknown): value is object => typeof value === "object" && !Array.isArray(value);
 const isShort = (value: unknown): boolean => isTextWithin(value, TAG_BYTES_MAX);
 
-/** A server also takes strings such as "30s". Only their beginning is checked here. */
+/** The ms of each unit of a duration. */
+const UNITS: [RegExp, number][] = [
+  [/^(ms|msecs?|milli(second)?s?)$/, 1], [/^s(ec(ond)?s?)?$/, 1000], [/^m(in(ute)?s?)?$/, 60_000], [/^h((ou)?rs?)?$/, 3_600_000],
+  [/^d(ays?)?$/, 86_400_000], [/^w((ee)?ks?)?$/, 604_800_000],
+];
+
+/** A server also takes strings such as "1h 30m" and "PT30S". */
 function duration(min: number, max = CENTURY): Rule {
   const [wanted, isValid] = integer(min, max);
-  return [wanted, (value) => (typeof value === "string" ? /^(PT?)?[\d.]+ ?[a-z]/i.test(value) : isValid(value))];
+  const msOf = (text: string): number => {
+    const parts = (text.startsWith("P") ? text.replace(/[PT]/g, "").toLowerCase() : text.trim()).split(/(?<=[a-z]),? ?(?=\d)/);
+    const terms = parts.map((part) => /^(\d+(?:\.\d+)?) ?([a-z]+)$/.exec(part) ?? []);
+    return Math.floor(terms.reduce((sum, [, count, unit]) => sum + Number(count) * Number(UNITS.find(([name]) => name.test(unit ?? ""))?.[1]), 0));
+  };
+  return [wanted, (value) => isValid(typeof value === "string" ? msOf(value) : value)];
 }
 
-function entries(what: string, isValid: Rule[1]): Rule {
+const isWithinDepth = (value: unknown, depth: number): boolean =>
+  typeof value !== "object" || value === null || (depth > 0 && Object.values(value).every((inner) => isWithinDepth(inner, depth - 1)));
+
+function entries(what: string, isValid: (value: unknown, key: string) => boolean): Rule {
   return [`an object of at most ${TAGS_MAX} ${what} of at most ${TAG_BYTES_MAX} bytes`, (value) =>
-    isObject(value) && Object.keys(value).length <= TAGS_MAX && Object.entries(value).every(([key, inner]) => isShort(key) && isValid(inner))];
+    isObject(value) && Object.keys(value).length <= TAGS_MAX && Object.entries(value).every(([key, inner]) => isShort(key) && isValid(inner, key))];
 }
 
 const ID = text("1 to 128 characters of A-Z a-z 0-9 . _ : -", /^[\w.:-]{1,128}$/);
@@ -54,7 +69,7 @@ const RULES: Record<string, Rule> = {
   on_dependency_failure: oneOf("fail", "run"),
   group: KEY,
   share: KEY,
-  tags: entries("strings", isShort),
+  tags: entries("strings", (tag, key) => isTextWithin(tag, key === "unique" ? KEY_BYTES_MAX : TAG_BYTES_MAX)),
   needs: entries("whole numbers or strings", (need) => isShort(need) || (Number.isInteger(need) && Number(need) >= 0)),
   run_max_ms: duration(100),
   private: oneOf(true, false),
@@ -80,6 +95,7 @@ export function validate({ payload, ...job }: RawJob, isKnown: (id: string) => b
     if (problem !== undefined) refuse(field, problem);
   }
   if (!isTextWithin(JSON.stringify(payload), PAYLOAD_BYTES_MAX)) refuse("payload", "must have at most 1 MiB", "payload_too_large");
+  if (!isWithinDepth(payload, PAYLOAD_DEPTH_MAX)) refuse("payload", `must be nested at most ${PAYLOAD_DEPTH_MAX} levels deep`);
   if (job["delay_ms"] != null && job["run_at_ms"] != null) refuse("run_at_ms", "can't be combined with `delay_ms`");
   const dependencies = new Set(job["depends_on"] as string[] | undefined);
   if (job["unique"] != null) {

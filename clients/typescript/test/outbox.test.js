@@ -89,3 +89,13 @@ test("inline runs the task without a database", () =>
   app.inline(async () => {
     assert.equal((await app.client.get(await send.addInTransaction(undefined, { to: "bob" }))).result, "sent to bob");
   }));
+
+test("shared cases get the server's verdicts", async () => {
+  const { validate } = await import("../dist/esm/validation.js");
+  for (const line of readFileSync(new URL("../../conformance/jobs.txt", import.meta.url), "utf8").trim().split("\n").slice(2)) {
+    const job = { payload: 0, ...JSON.parse(`{${line.slice(8).replace(/<(.*?)\*(\d+)>/g, (_, text, count) => text.repeat(count))}}`) };
+    (line.startsWith("valid") ? assert.doesNotThrow : assert.throws)(() => validate(job, (id) => id !== job.work_id), Error, line);
+  }
+  for (const delayMs of ["30s", "1h 5m", "1.5 hours", "P1DT2H"]) send.outboxJson({}, { delayMs });
+  assert.throws(() => send.outboxJson({}, { id: "own", dependsOn: ["own"] }), /dependsOn/);
+});

@@ -11,7 +11,7 @@ from typing import Any, Generic, TypeVar, cast
 from ._handles import _without_payload
 from ._ids import new_id
 from ._json import encoded
-from ._validation import validated
+from ._validation import invalid, validated
 from .jobs import as_sent
 
 R = TypeVar("R")
@@ -60,7 +60,8 @@ def check_dependency(job: Any) -> None:
 def outbox_json(job: dict[str, Any]) -> str:
     """Return a job as the column `job` holds it. Raises the error that a server would return."""
     body = as_sent(job["payload"], _without_payload(job))
-    validated(body)
+    if validated(body).get("work_id") in body.get("depends_on", ()):
+        raise invalid("depends_on", "must not have the job's own id")
     return encoded(body).decode()
 
 

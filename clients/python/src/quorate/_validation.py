@@ -1,4 +1,4 @@
-"""The server's checks of a new job, for code that can't ask a server. A test compares the two."""
+"""The server's checks of a new job, for code that can't ask a server. Tests compare the two."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from .errors import InvalidArgument, TooLarge, with_option_names
 Rule = tuple[Callable[[Any], object], str]
 
 PAYLOAD_MAX, RESULT_MAX = 1 << 20, 256 << 10
-_KEY_MAX, _DELAY_MAX = 4096, 100 * 365 * 86_400_000
+_DEPTH_MAX, _KEY_MAX, _DELAY_MAX = 125, 4096, 100 * 365 * 86_400_000
 
 
 def _name(longest: int, more: str = "") -> Rule:
@@ -80,11 +80,20 @@ def problem_of(field: str, value: Any) -> str | None:
     return None if value is None or test(value) else f"must be {wanted}"
 
 
+def _depth(value: Any) -> int:
+    depth, level = 0, [value]
+    while level := [it for it in level if isinstance(it, dict | list)]:
+        depth, level = depth + 1, [inner for it in level for inner in (it.values() if isinstance(it, dict) else it)]
+    return depth
+
+
 def validated(body: Mapping[str, Any]) -> dict[str, Any]:
     """Return a copy of the body of an add, as a server reads it. Raises the error that a server would return."""
     job: dict[str, Any] = json.loads(encoded(body))
     if len(encoded(job["payload"])) > PAYLOAD_MAX:
         raise TooLarge(413, {"error": "a payload must be at most 1 MiB of JSON", "code": "payload_too_large"})
+    if _depth(job["payload"]) > _DEPTH_MAX:
+        raise invalid("payload", f"must be nested at most {_DEPTH_MAX} levels deep")
     for field, value in (job | {f"backoff.{name}": it for name, it in job.get("backoff", {}).items()}).items():
         if field not in ("payload", "backoff") and (problem := problem_of(field, value)):
             raise invalid(field, problem)
