@@ -546,7 +546,7 @@ async fn shared_cases_get_their_verdicts() {
         let fields: String = fields.split(['<', '>']).map(expand).collect();
         let payload = if fields.contains("payload") { "" } else { r#","payload":0"# };
         let job = format!("{{{fields}{payload}}}");
-        let is_added = match quorate::wire::AddRequest::parse(job.as_bytes()) {
+        let is_added = match wire::AddRequest::parse(job.as_bytes()) {
             Ok(job) => client.add_unless_full(&[&job]).await.is_ok(),
             Err(_) => false,
         };
@@ -555,13 +555,31 @@ async fn shared_cases_get_their_verdicts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn payload_beyond_its_queues_limit_is_not_retryable() {
+async fn payload_beyond_its_queues_limit_is_refused_and_blocks_nothing() {
     let site = TestNode::start().await;
-    let client = crate::rust_tasks::client_of(&site).await;
     site.until_upgraded().await;
+    for (id, payload) in [("large", "0123456789"), ("small", "")] {
+        site.add(json!({"work_id": id, "payload": payload})).await;
+        site.call("/work/cancel", json!({"work_id": id})).await;
+    }
     site.put("/queues/default", r#"{"max_bytes": 10}"#).await;
-    let jobs = ["a", "0123456789"].map(|it| quorate::wire::AddRequest::new(&it).unwrap());
-    let error = client.add_unless_full(&[&jobs[0], &jobs[1]]).await.unwrap_err().to_string();
-    assert!(error.contains("items[1]") && error.contains("is 12 bytes"), "{error}");
-    assert!(error.contains("is 10.") && error.contains("payload_too_large"), "{error}");
+    for (path, body) in [
+        ("/work/add", r#"{"payload": "0123456789"}"#),
+        ("/work/retry", r#"{"work_id": "large"}"#),
+        (
+            "/work/children",
+            r#"{"work_id": "b", "queue": "default", "total": 1, "offset": 0, "items": [{"payload": "0123456789"}]}"#,
+        ),
+    ] {
+        let reply = site.post(path, body).await;
+        reply.failed(413, "payload_too_large");
+        assert!(
+            reply.json()["error"]
+                .as_str()
+                .unwrap()
+                .contains("12 bytes, but the `max_bytes` of queue default is 10")
+        );
+    }
+    site.call("/work/retry", json!({"queue": "default", "state": "cancelled"})).await;
+    assert_eq!(site.state_of("small").await, "pending");
 }

@@ -152,10 +152,13 @@ async fn a_full_queue_accepts_a_merged_add_unless_its_payload_grows() {
     add(&site, "q", "a", "skip").await;
     assert_eq!(add(&site, "q", "b", "skip").await, "a");
     assert_eq!(add(&site, "q", "longer", "replace").await, "a");
-    for more in
-        [json!({"unique": "other"}), json!({"on_duplicate": "replace", "payload": "x".repeat(30)})]
-    {
-        site.post("/work/add", &job("q", "c", &more).to_string()).await.failed(429, "queue_full");
+    let other = job("q", "c", &json!({"unique": "other"})).to_string();
+    site.post("/work/add", &other).await.failed(429, "queue_full");
+    site.put("/queues/q", r#"{"max_jobs": 2}"#).await;
+    site.done("/work/add", &other).await;
+    for (bytes, status, code) in [(18, 429, "queue_full"), (19, 413, "payload_too_large")] {
+        let more = json!({"on_duplicate": "replace", "payload": "x".repeat(bytes)});
+        site.post("/work/add", &job("q", "d", &more).to_string()).await.failed(status, code);
     }
     assert_eq!(site.job("a").await["payload"], "longer");
 }

@@ -563,7 +563,7 @@ version yet (docs/guarantees.md)";
 #[test]
 fn newest_version_keeps_its_rules() {
     assert_eq!((queue::VERSION, queue::SNAPSHOT_VERSION), (9, 13), "add the new version's history");
-    assert_eq!(made_of_a_history(9, true), (156_336, 9_083_150_727_252_746_400), "{CHANGED}");
+    assert_eq!(made_of_a_history(9, true), (156_340, 256_039_011_633_079_838), "{CHANGED}");
 }
 
 #[test]

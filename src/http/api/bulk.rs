@@ -189,11 +189,7 @@ fn is_skipped(state: &State, action: &BulkAction, job: &JobId) -> bool {
         BulkAction::RetryIgnoringDependencies => Dependencies::Ignore,
         _ => return false,
     };
-    state.can_retry(job, dependencies).is_err_and(|rejection| match rejection {
-        Rejection::Full { .. } => false,
-        Rejection::Invalid { field, .. } => &*field != "payload",
-        _ => true,
-    })
+    state.can_retry(job, dependencies).is_err_and(|it| !matches!(it, Rejection::Full { .. }))
 }
 
 /// The bytes that a change writes into each job.

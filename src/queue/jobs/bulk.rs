@@ -24,12 +24,7 @@ impl State {
                     (stopped, next) = (Some(reason), Some(before(*number)));
                     break;
                 }
-                Err(Rejection::Invalid { field, reason, .. }) if &*field == "payload" => {
-                    (stopped, next) =
-                        (Some(format!("a payload {reason}").into()), Some(before(*number)));
-                    break;
-                }
-                // The job has changed since the node found it.
+                // The job has changed since the node found it, or is too large for its queue.
                 Err(_) => {}
             }
         }

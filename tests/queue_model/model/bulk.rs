@@ -51,11 +51,6 @@ impl Model {
                     next = Some(JobNumber(number.0 - 1));
                     break;
                 }
-                Err(Rejection::Invalid { field, reason, .. }) if &*field == "payload" => {
-                    stopped = Some(format!("a payload {reason}").into());
-                    next = Some(JobNumber(number.0 - 1));
-                    break;
-                }
                 Err(_) => {}
             }
         }

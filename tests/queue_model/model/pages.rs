@@ -231,6 +231,9 @@ impl Model {
                 }
                 (Err(full), _) if jobs.is_empty() => {
                     self.encounter("page refused by a full queue");
+                    if parent.is_none() {
+                        self.fits(&job.queue, 0, bytes)?;
+                    }
                     return Err(full);
                 }
                 (Err(_), _) => {

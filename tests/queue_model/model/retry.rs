@@ -83,6 +83,9 @@ impl Model {
             if !fits || chosen.len() >= retry.limit as usize {
                 continue;
             }
+            if self.fits(&retry.queue, 0, job.new.payload.bytes.len() as u64).is_err() {
+                continue;
+            }
             if job.is_unsaved && self.follows_8(Rule::BulkRetriesSkipUnsaved) {
                 continue;
             }
