@@ -143,7 +143,11 @@ fn timeout(text: &str) -> Result<Duration, String> {
 }
 
 fn addresses(text: &str) -> Result<Vec<String>, String> {
-    let addresses = parse::list(text).map(address::base_url).collect::<Result<Vec<_>, _>>()?;
+    let count = parse::list(text).count();
+    let parse = |(n, text): (u32, _)| {
+        address::base_url(text).map_err(|it| if count > 1 { format!("item {n}: {it}") } else { it })
+    };
+    let addresses = (1..).zip(parse::list(text)).map(parse).collect::<Result<Vec<_>, _>>()?;
     if addresses.is_empty() { Err("must name at least one server".into()) } else { Ok(addresses) }
 }
 

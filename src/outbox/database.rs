@@ -43,7 +43,8 @@ impl Database {
         let tls = TlsSettings::take(&mut parameters, variables.get("HOME"))?;
         // Only PostgreSQL parses a list of schemas, so that it picks the same table as for the application.
         let path = parameters.remove("search_path");
-        let path = parameters.remove("schema").as_deref().map(quoted).or(path);
+        let exact = |names: String| names.split(',').map(quoted).collect::<Vec<_>>().join(",");
+        let path = parameters.remove("schema").map(exact).or(path);
         let begin = path.map_or(BEGIN.to_owned(), |path| {
             let path = path.replace('\\', r"\\").replace('\'', "''");
             format!("{BEGIN}; SELECT set_config('search_path', E'{path}', true)")

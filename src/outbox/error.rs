@@ -52,7 +52,7 @@ impl Error {
         } else if is(SqlState::UNDEFINED_TABLE) || is(SqlState::UNDEFINED_COLUMN) {
             Self::Missing(format!(
                 "{text}. Create the table with `queue outbox schema | psql URL`. If it is in another schema, add \
-                 `schema=NAME` to the URL, and grant {user} USAGE on that schema"
+                 `schema=NAME` to the relay's URL, and grant {user} USAGE on that schema"
             ))
         } else if is(SqlState::INVALID_CATALOG_NAME) || says("no such database") {
             Self::Missing(format!("{text}. Check the database's name in the URL"))

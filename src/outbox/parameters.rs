@@ -35,8 +35,14 @@ const VARIABLES: &[(&str, &str)] = &[
 const KNOWN: &str = "application_name channel_binding connect_timeout dbname host hostaddr keepalives keepalives_idle \
     keepalives_interval keepalives_retries load_balance_hosts options password port schema search_path sslcert sslkey \
     sslmode sslnegotiation sslrootcert target_session_attrs tcp_user_timeout user";
-/// With one of these in its name, another parameter may restrict the connection or choose the table, so it can't be ignored.
-const ESSENTIAL: &str = "auth binding cert crypt database dbname gss pass requir role schema search service ssl tls user";
+
+/// Whether another parameter may restrict the connection or choose the table, perhaps under another driver's name or with a typo.
+fn may_be_essential(key: &str) -> bool {
+    let parts = "auth binding cert crypt database gss pass requir role schema search service ssl tls unix user";
+    let names = "db dbname host hostaddr options port schema server socket";
+    parts.split(' ').any(|part| key.contains(part))
+        || names.split(' ').any(|name| strsim::osa_distance(name, key) <= 1)
+}
 
 /// Parses a URL or `key=value` pairs. Also returns the names of the parameters that only tune other drivers.
 pub(crate) fn parse(
@@ -80,14 +86,17 @@ pub(crate) fn parse(
             _ if KNOWN.split(' ').any(|known| known == key) => {
                 parameters.insert(key.to_owned(), value.to_owned());
             }
+            ("sslcertmode", "disable") => drop(parameters.insert(key.to_owned(), value.to_owned())),
             ("gssencmode", "disable" | "prefer")
             | ("sslcertmode", "allow")
-            | ("ssl_min_protocol_version", "TLSv1" | "TLSv1.1" | "TLSv1.2")
             | ("requiressl", "0")
             | ("sslcompression" | "sslsni", _) => {}
+            ("ssl_min_protocol_version", _) if !value.ends_with("1.3") => {}
+            ("sslcrl" | "sslcrldir" | "ssl_min_protocol_version", _)
+                if all.get("sslmode") == Some(&"disable") => {}
             // As in libpq, `sslmode` overrides it.
             ("requiressl", _) if all.contains_key("sslmode") => {}
-            _ if ESSENTIAL.split(' ').any(|part| key.to_lowercase().contains(part)) => {
+            _ if may_be_essential(&key.to_lowercase()) => {
                 let variable =
                     VARIABLES.iter().find(|it| it.0 == key && variables.contains_key(it.1));
                 let name = variable.map_or(key, |it| it.1);
@@ -122,10 +131,12 @@ fn parse_url(text: &str) -> Option<Vec<(String, String)>> {
     let is_list =
         repeated.len() > 1 || listed.matches(':').count() == 1 && !listed.starts_with(['/', '%']);
     query.retain(|pair| !is_list || pair.is_none_or(|it| it.0 != "host"));
+    let usual_port =
+        servers.rsplit_once(':').map(|it| it.1).filter(|it| is_list && !it.ends_with(']'));
     let servers = if is_list { &listed } else { servers }.split(',').map(|server| {
         match server.rsplit_once(':') {
             Some((host, port)) if !server.ends_with(']') => (host.trim_matches(['[', ']']), port),
-            _ => (server.trim_matches(['[', ']']), ""),
+            _ => (server.trim_matches(['[', ']']), usual_port.unwrap_or("")),
         }
     });
     let (hosts, ports): (Vec<&str>, Vec<&str>) = servers.unzip();
@@ -209,6 +220,8 @@ mod tests {
                 "host=h password=a@b port=1 sslmode=verify-full",
             ),
             ("postgresql:///d?host=a:1&host=b%3A2&TimeZone=UTC", "dbname=d host=a,b port=1,2"),
+            ("postgresql://:1/d?host=/a&host=/b", "dbname=d host=/a,/b port=1,1"),
+            ("postgresql://h?sslmode=disable&sslcrl=a", "host=h sslmode=disable"),
             ("postgresql://[::1]:1,[::2],h:3", "host=::1,::2,h port=1,,3"),
             ("postgresql://u@/d?host=/cloudsql/a:b:c", "dbname=d host=/cloudsql/a:b:c user=u"),
             (r"host = h password='a \'b://;' port=''", "host=h password=a 'b://;"),
@@ -231,11 +244,15 @@ mod tests {
             ["pool_max_conn_lifetime", "statement_timeout"]
         );
         for (key, variable) in &VARIABLES[13..] {
-            assert!(parse(&format!("{url}&{key}=x"), &BTreeMap::new()).unwrap_err().contains(key));
-            let variables = [((*variable).to_owned(), "x".to_owned())].into();
+            assert!(
+                parse(&format!("{url}&{key}=1.3"), &BTreeMap::new()).unwrap_err().contains(key)
+            );
+            let variables = [((*variable).to_owned(), "1.3".to_owned())].into();
             assert!(parse("host=h", &variables).unwrap_err().contains(variable));
         }
-        for key in ["database", "sslmod", "sslaccept", "role", "searchPath"] {
+        for key in
+            ["database", "sslmod", "sslaccept", "role", "searchPath", "Host", "shema", "unix_sock"]
+        {
             assert!(parse(&format!("{url}&{key}=x"), &BTreeMap::new()).is_err(), "{key}");
         }
     }

@@ -44,7 +44,8 @@ impl TlsSettings {
         let key = file("sslkey", "postgresql.key");
         let identity = file("sslcert", "postgresql.crt").map(|it| (it.clone(), key.unwrap_or(it)));
         let revoked = file("sslcrl", "root.crl").filter(|_| roots.is_some());
-        let mode = parameters.remove("sslmode");
+        let sends_identity = parameters.remove("sslcertmode").is_none();
+        let (identity, mode) = (identity.filter(|_| sends_identity), parameters.remove("sslmode"));
         if let Some(list) = revoked.filter(|_| mode.as_deref() != Some("disable")) {
             return Err(format!(
                 "the relay can't check the revocation list {list}; run it with another HOME to do without"

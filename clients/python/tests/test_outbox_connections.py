@@ -27,7 +27,7 @@ def test_usual_connection_strings_work(postgres):
     url = postgres.url_of(f"relay:{quote(PASSWORD, safe='')}")
     for text in (
         f"{url}?sslmode=require&channel_binding=require",
-        f"{url}?schema=public&pgbouncer=true&connection_limit=1",
+        f"{url}?schema=other,public&pgbouncer=true&connection_limit=1",
         url.replace("postgresql", "postgresql+asyncpg") + "?ssl=require",
         f"host={postgres.folder} port={postgres.port} user=relay dbname=postgres sslmode=require",
         postgres.url_of("plain"),
