@@ -47,6 +47,9 @@ func TestTraceTagsNeverCostAJob(t *testing.T) {
 		`"tags":{"baggage":"a=1,b=2","traceparent":"p"}}`; text != want {
 		t.Error(text, err)
 	}
+	if text, _ := task.OutboxJSON("ü", ID("same-as-in-add")); !strings.Contains(text, "ü") {
+		t.Error(text)
+	}
 	own := map[string]string{}
 	for i := range 14 {
 		own[strconv.Itoa(i)] = ""

@@ -15,12 +15,14 @@ import (
 // before the relay has added the job. For tracing, pass the option [Client.ContextTags].
 func (t Task[A, R]) AddTx(ctx context.Context, tx *sql.Tx, args A, options ...Option) (string, error) {
 	job := t.Job(args, options...)
+	hasOwnID := job.spec.ID != ""
 	job.spec.ID = cmp.Or(job.spec.ID, newID())
-	text, err := job.outboxJSON()
+	text, err := job.outboxJSON(hasOwnID)
 	if err != nil {
 		return "", err
 	}
-	if _, err := tx.ExecContext(ctx, "INSERT INTO quorate_outbox (id, job) VALUES ($1, $2::text::json)", job.spec.ID, text); err != nil {
+	const insert = "INSERT INTO quorate_outbox (id, job) VALUES ($1, convert_from($2, 'UTF8')::json)"
+	if _, err := tx.ExecContext(ctx, insert, job.spec.ID, []byte(text)); err != nil {
 		return "", fmt.Errorf("quorate: can't insert into the outbox: %w", err)
 	}
 	return job.spec.ID, nil
@@ -29,17 +31,20 @@ func (t Task[A, R]) AddTx(ctx context.Context, tx *sql.Tx, args A, options ...Op
 // OutboxJSON returns the value of the outbox's column job, for libraries with their own transactions, such as pgx:
 //
 //	INSERT INTO quorate_outbox (job) VALUES ($1::text::json) RETURNING id
+//
+// If the database isn't in UTF-8, insert convert_from($1, 'UTF8')::json instead, and pass the text as []byte.
 func (t Task[A, R]) OutboxJSON(args A, options ...Option) (string, error) {
-	return t.Job(args, options...).outboxJSON()
+	job := t.Job(args, options...)
+	return job.outboxJSON(job.spec.ID != "")
 }
 
-func (j NewJob[R]) outboxJSON() (string, error) {
+func (j NewJob[R]) outboxJSON(hasOwnID bool) (string, error) {
 	if j.err != nil {
 		return "", j.err
 	}
 	data, err := marshal(j.spec)
-	// Escapes count towards the limit, and must not get a valid job rejected.
-	if len(asciiJSON(j.spec.Payload)) > payloadBytesMax {
+	// Escapes count towards the limit, and would make the job conflict with another add of its id.
+	if hasOwnID || len(asciiJSON(j.spec.Payload)) > payloadBytesMax {
 		return string(data), err
 	}
 	return asciiJSON(data), err

@@ -109,8 +109,6 @@ type Added[R any] struct {
 	// Duplicate is true if the job already existed. That includes a retry after a lost response.
 	Duplicate bool
 	client    *Client
-	// mayBeInOutbox means that the cluster may not know the job yet.
-	mayBeInOutbox bool
 }
 
 // Add enqueues a job. When it returns without an error, a majority of the servers has stored the job.
@@ -125,14 +123,11 @@ func (t Task[A, R]) Add(ctx context.Context, c *Client, args A, options ...Optio
 	if err := c.call(ctx, post("/work/add_batch", &specs[0]), &result); err != nil {
 		return Added[R]{}, err
 	}
-	return Added[R]{result.ID, result.Duplicate, c, false}, nil
+	return Added[R]{result.ID, result.Duplicate, c}, nil
 }
 
-// Added returns the task's job with this id, to wait for its result. If the cluster doesn't know the id,
-// [Added.Result] gives the outbox's relay five seconds to add it.
-func (t Task[A, R]) Added(c *Client, id string) Added[R] {
-	return Added[R]{ID: id, client: c, mayBeInOutbox: true}
-}
+// Added returns the task's job with this id, to wait for its result.
+func (t Task[A, R]) Added(c *Client, id string) Added[R] { return Added[R]{ID: id, client: c} }
 
 // AddBatch enqueues jobs in order, in atomic requests of up to 1,000 jobs and about 1 MiB. After an error, it also
 // returns the jobs of the earlier requests.
@@ -159,7 +154,7 @@ func AddBatch[R any](ctx context.Context, c *Client, jobs []NewJob[R]) ([]Added[
 			if item.Code != "" {
 				return added, atItem(&item.APIError, offset, len(specs))
 			}
-			added = append(added, Added[R]{item.ID, item.Duplicate, c, false})
+			added = append(added, Added[R]{item.ID, item.Duplicate, c})
 		}
 	}
 	return added, nil
@@ -181,12 +176,13 @@ func atItem(err error, offset, total int) error {
 }
 
 // Result waits until the job has finished or the context ends. It returns a [*JobError] unless the job completes.
+// If the cluster doesn't know the id, the outbox's relay gets five seconds to add it.
 func (a Added[R]) Result(ctx context.Context) (result R, err error) {
 	status, begun := &JobStatus{}, time.Now()
 	for pause := time.Duration(0); !status.Finished(); pause = backoffMin {
 		sleep(ctx, pause) // A server that is shutting down responds at once.
 		status, err = a.client.get(ctx, a.ID, longPoll)
-		for a.mayBeInOutbox && rejection(err).Code == "not_found" {
+		for rejection(err).Code == "not_found" {
 			if time.Since(begun) > 5*time.Second || !sleep(ctx, 100*time.Millisecond) {
 				return result, fmt.Errorf("waiting for job %s, which may still be in an outbox: %w", a.ID, err)
 			}

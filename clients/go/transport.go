@@ -131,6 +131,9 @@ func (c *Client) call(ctx context.Context, req request, out any) error {
 		}
 		if cause == err {
 			limit -= min(limit/4, time.Second) // A retry without time for its response would have an unknown outcome.
+			if end, has := ctx.Deadline(); has && time.Until(end)-pause < min(end.Sub(begun)/4, time.Second) {
+				pause = time.Until(end) + time.Millisecond
+			}
 		}
 		if time.Since(begun)+pause >= limit && (!movesOn || time.Since(begun) >= retryFor) {
 			break

@@ -3,7 +3,7 @@
 import { newId } from "./ids.js";
 import { asSent, type NewJob, type RawJob } from "./jobs.js";
 import { tracedSend, type Tracer } from "./tracer.js";
-import { validate } from "./validation.js";
+import { msOf, validate } from "./validation.js";
 
 /** A `Client` of node-postgres, such as the result of `pool.connect()`. */
 export interface DatabaseClient {
@@ -33,7 +33,13 @@ export function jobJson({ payload, ...options }: NewJob, tracer: Tracer | undefi
 }
 
 function validatedJson(body: RawJob): string {
-  const text = JSON.stringify(body);
-  validate(JSON.parse(text) as RawJob, (id) => id !== body.work_id);
-  return text;
+  validate(JSON.parse(JSON.stringify(body)) as RawJob, (id) => id !== body.work_id);
+  const backoff = body["backoff"];
+  return JSON.stringify({ ...withNumbers(body), backoff: backoff && withNumbers(backoff) });
+}
+
+/** Replaces durations such as "1.5d" with ms, because a server may read them differently. */
+function withNumbers(fields: object): object {
+  return Object.fromEntries(Object.entries(fields).map(([name, value]: [string, unknown]) =>
+    [name, name.endsWith("_ms") && typeof value === "string" ? msOf(value) : value]));
 }

@@ -27,14 +27,15 @@ const UNITS: [RegExp, number][] = [
   [/^d(ays?)?$/, 86_400_000], [/^w((ee)?ks?)?$/, 604_800_000],
 ];
 
-/** A server also takes strings such as "1h 30m" and "PT30S". */
+/** Reads a duration such as "1h 30m" or "PT30S", as plain JavaScript may give it. Returns `NaN` for other texts. */
+export function msOf(text: string): number {
+  const plain = text.trim().toLowerCase().replace(/^p((?:\d+[wd])*)(?:t(.+))?$/, "$1$2");
+  const terms = plain.split(/(?<=[a-z]),?\s*(?=\d)/).map((part) => /^(\d+(?:\.\d+)?)\s*([a-z]+)$/.exec(part) ?? []);
+  return Math.floor(terms.reduce((sum, [, count, unit]) => sum + Number(count) * Number(UNITS.find(([name]) => name.test(unit ?? ""))?.[1]), 0));
+}
+
 function duration(min: number, max = CENTURY): Rule {
   const [wanted, isValid] = integer(min, max);
-  const msOf = (text: string): number => {
-    const parts = (text.startsWith("P") ? text.replace(/[PT]/g, "").toLowerCase() : text.trim()).split(/(?<=[a-z]),? ?(?=\d)/);
-    const terms = parts.map((part) => /^(\d+(?:\.\d+)?) ?([a-z]+)$/.exec(part) ?? []);
-    return Math.floor(terms.reduce((sum, [, count, unit]) => sum + Number(count) * Number(UNITS.find(([name]) => name.test(unit ?? ""))?.[1]), 0));
-  };
   return [wanted, (value) => isValid(typeof value === "string" ? msOf(value) : value)];
 }
 
@@ -70,7 +71,7 @@ const RULES: Record<string, Rule> = {
   group: KEY,
   share: KEY,
   tags: entries("strings", (tag, key) => isTextWithin(tag, key === "unique" ? KEY_BYTES_MAX : TAG_BYTES_MAX)),
-  needs: entries("whole numbers or strings", (need) => isShort(need) || (Number.isInteger(need) && Number(need) >= 0)),
+  needs: entries("whole numbers or strings", (need) => isShort(need) || (Number.isInteger(need) && isBetween(need, 0, 1e19))),
   run_max_ms: duration(100),
   private: oneOf(true, false),
   unique: text(`1 to ${KEY_BYTES_MAX} bytes`, /./s),

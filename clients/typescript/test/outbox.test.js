@@ -96,6 +96,6 @@ test("shared cases get the server's verdicts", async () => {
     const job = { payload: 0, ...JSON.parse(`{${line.slice(8).replace(/<(.*?)\*(\d+)>/g, (_, text, count) => text.repeat(count))}}`) };
     (line.startsWith("valid") ? assert.doesNotThrow : assert.throws)(() => validate(job, (id) => id !== job.work_id), Error, line);
   }
-  for (const delayMs of ["30s", "1h 5m", "1.5 hours", "P1DT2H"]) send.outboxJson({}, { delayMs });
+  for (const delayMs of ["2160m", "35h  60m", "1.5 days", "p1dt12h"]) assert.equal(JSON.parse(send.outboxJson({}, { delayMs })).delay_ms, 129_600_000);
   assert.throws(() => send.outboxJson({}, { id: "own", dependsOn: ["own"] }), /dependsOn/);
 });

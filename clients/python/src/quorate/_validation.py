@@ -64,7 +64,7 @@ _RULES: dict[str, Rule] = {
     "on_duplicate": _choice("skip", "follow", "replace"),
     "private": (lambda it: isinstance(it, bool), "true or false"),
     "tags": _entries(lambda key, it: fits(it, _KEY_MAX) if key == "unique" else fits(it), "strings"),
-    "needs": _entries(lambda _, it: fits(it) or (type(it) is int and it >= 0), "whole numbers or strings"),
+    "needs": _entries(lambda _, it: fits(it) or (type(it) is int and 0 <= it < 2**64), "whole numbers or strings"),
     "backoff.initial_ms": _number(0, _DELAY_MAX),
     "backoff.max_ms": _number(0, _DELAY_MAX),
     "backoff.factor": _number(1, 1000, whole=False),

@@ -103,7 +103,10 @@ where
                 };
                 let outcome = tokio::select! {
                     outcome = running => outcome,
-                    () = given_up => Ok(()),
+                    () = given_up => {
+                        tracing::warn!("stopped without the last reports; those jobs may lose an attempt");
+                        Ok(())
+                    }
                 };
                 drop(sender.send(outcome));
             });
