@@ -36,7 +36,7 @@ nightly hours="50" seconds="600" parts=".":
 package target="":
     packaging/build {{target}}
 
-# The figures of docs/performance.md and docs/reliability.md, or some parts of them. Needs a quiet machine for over an hour.
+# The figures of docs/performance.md, or some parts of them. Needs a quiet machine for over an hour.
 figures *parts:
     benches/figures {{parts}}
 
