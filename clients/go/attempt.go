@@ -55,7 +55,7 @@ func (j *JobInfo) Logger() *slog.Logger {
 // SetProgress stores any JSON value of up to 256 KiB, which `queue get` and the dashboard show.
 func (j *JobInfo) SetProgress(ctx context.Context, progress any) error {
 	if j == nil || j.attempt == nil {
-		return errNoJob
+		return nil // A test has called the handler directly.
 	}
 	return j.attempt.client.call(ctx, j.attempt.post("heartbeat", fields{"progress": progress}), nil)
 }

@@ -15,9 +15,8 @@ import (
 // before the relay has added the job. For tracing, pass the option [Client.ContextTags].
 func (t Task[A, R]) AddTx(ctx context.Context, tx *sql.Tx, args A, options ...Option) (string, error) {
 	job := t.Job(args, options...)
-	hasOwnID := job.spec.ID != ""
 	job.spec.ID = cmp.Or(job.spec.ID, newID())
-	text, err := job.outboxJSON(hasOwnID)
+	text, err := job.outboxJSON()
 	if err != nil {
 		return "", err
 	}
@@ -32,19 +31,19 @@ func (t Task[A, R]) AddTx(ctx context.Context, tx *sql.Tx, args A, options ...Op
 //
 //	INSERT INTO quorate_outbox (job) VALUES ($1::text::json) RETURNING id
 //
+// That id is the job's, unless it has the option [ID].
 // If the database isn't in UTF-8, insert convert_from($1, 'UTF8')::json instead, and pass the text as []byte.
 func (t Task[A, R]) OutboxJSON(args A, options ...Option) (string, error) {
-	job := t.Job(args, options...)
-	return job.outboxJSON(job.spec.ID != "")
+	return t.Job(args, options...).outboxJSON()
 }
 
-func (j NewJob[R]) outboxJSON(hasOwnID bool) (string, error) {
+func (j NewJob[R]) outboxJSON() (string, error) {
 	if j.err != nil {
 		return "", j.err
 	}
 	data, err := marshal(j.spec)
 	// Escapes count towards the limit, and would make the job conflict with another add of its id.
-	if hasOwnID || len(asciiJSON(j.spec.Payload)) > payloadBytesMax {
+	if j.spec.ID != "" || len(asciiJSON(j.spec.Payload)) > payloadBytesMax {
 		return string(data), err
 	}
 	return asciiJSON(data), err

@@ -184,7 +184,7 @@ func (a Added[R]) Result(ctx context.Context) (result R, err error) {
 		status, err = a.client.get(ctx, a.ID, longPoll)
 		for rejection(err).Code == "not_found" {
 			if time.Since(begun) > 5*time.Second || !sleep(ctx, 100*time.Millisecond) {
-				return result, fmt.Errorf("waiting for job %s, which may still be in an outbox: %w", a.ID, err)
+				return result, fmt.Errorf("waiting for job %s, which an outbox may still hold, or have merged or rejected: %w", a.ID, err)
 			}
 			status, err = a.client.get(ctx, a.ID, longPoll)
 		}

@@ -98,6 +98,9 @@ impl Job {
             .job
             .as_ref()
             .ok_or("payload_too_large: The job is far over 1 MiB. Store large data elsewhere.")?;
+        if str::from_utf8(text).is_err() {
+            return Err("invalid_json: The job has a character that has no UTF-8 form in the database's encoding.".to_owned());
+        }
         let mut request = AddRequest::parse(text).map_err(|error| describe(&error))?;
         if request.work_id.is_none() {
             let id = JobId::parse(&row.id).map_err(|it| describe(&ApiError::invalid("id", it)))?;

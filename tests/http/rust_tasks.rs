@@ -389,7 +389,7 @@ async fn drain_timeout_requeues_all_but_single_attempts() {
     };
     let worker = Worker::new(&client, ClaimRequest::new("w".parse().unwrap())).concurrency(2);
     let worker = worker.drain(NAP);
-    let running = worker.run_until(hang, async { drop(started.wait().await) });
+    let running = worker.run_until(hang, async { _ = started.wait().await });
     timeout(TIMEOUT, running).await.unwrap().unwrap();
     assert_eq!(site.job("once").await["state"], "failed");
     let claimed = site.call("/work/claim", json!({"node_id": "next"})).await;

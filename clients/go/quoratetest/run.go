@@ -46,7 +46,8 @@ func Child[A, R any](task quorate.Task[A, R], run func(args A) (R, error)) Optio
 
 // Job returns the first attempt of a job with the id "test", for calling a handler without steps directly.
 func Job[A any](args A) *quorate.Job[A] {
-	return &quorate.Job[A]{JobInfo: &quorate.JobInfo{ID: "test", Queue: "default", Attempt: 1, MaxAttempts: 3}, Args: args}
+	payload, _ := json.Marshal(args)
+	return &quorate.Job[A]{JobInfo: &quorate.JobInfo{ID: "test", Queue: "default", Attempt: 1, MaxAttempts: 3, Payload: payload}, Args: args}
 }
 
 // Run runs one attempt of a job with a real worker, but without a server, and returns the handler's result or error.

@@ -99,7 +99,7 @@ impl Worker {
         Doing: Future<Output = Result<Output, Failure>> + Send + 'static,
         Output: Serialize + Send + 'static,
     {
-        self.work(function, shutdown_signal(), shutdown_signal()).await
+        self.work(function, shutdown_signals(1), shutdown_signals(2)).await
     }
 
     /// Works until `end` is ready, and finishes the running jobs.
@@ -119,7 +119,7 @@ impl Worker {
         self.work(function, end, pending()).await
     }
 
-    /// Drains once `end` is ready, and stops the functions if `interrupt` is ready after that.
+    /// Drains once `end` is ready, and stops the functions once `interrupt` is ready, too.
     async fn work<Function, Doing, Output>(
         &self,
         function: Function,
@@ -132,11 +132,13 @@ impl Worker {
         Output: Serialize + Send + 'static,
     {
         let pool = SlotContext::new(self, function);
-        let shutdown = async {
+        let drain = async {
             end.await;
             tracing::info!(worker = %self.claim.node_id, "shutting down after the running jobs");
             pool.end();
-            interrupt.await;
+        };
+        let shutdown = async {
+            tokio::join!(drain, interrupt);
             pool.interrupt();
             pending().await
         };
@@ -162,17 +164,25 @@ impl Worker {
     }
 }
 
-/// Waits for SIGTERM or Ctrl-C.
-async fn shutdown_signal() {
+/// Waits until SIGTERM or Ctrl-C has come this many times.
+async fn shutdown_signals(count: usize) {
     #[cfg(unix)]
-    if let Ok(mut terminated) = signal::unix::signal(signal::unix::SignalKind::terminate()) {
-        tokio::select! {
-            _ = terminated.recv() => return,
-            _ = signal::ctrl_c() => return,
+    if let [Ok(mut terminated), Ok(mut interrupted)] =
+        [signal::unix::SignalKind::terminate(), signal::unix::SignalKind::interrupt()]
+            .map(signal::unix::signal)
+    {
+        for _ in 0..count {
+            tokio::select! {
+                _ = terminated.recv() => {}
+                _ = interrupted.recv() => {}
+            }
         }
+        return;
     }
-    // If the process can't handle the signal, the signal ends it, like any other process.
-    _ = signal::ctrl_c().await;
+    for _ in 0..count {
+        // If the process can't handle the signal, the signal ends it, like any other process.
+        _ = signal::ctrl_c().await;
+    }
 }
 
 /// Whether something responded instead of the servers, as a proxy does while they restart.

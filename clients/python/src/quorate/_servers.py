@@ -387,7 +387,8 @@ class ServerPool:
             pause = 0 if is_unavailable and self._has_another(server) else pause
             # A retry without time for its response would turn a rejection into an unknown outcome.
             needed = min(_RESPONSE_TIME, (deadline - begun) / 4) if isinstance(last, ApiError) and pause else 0
-            if monotonic() + max(pause, _BACKOFF_MIN) + needed > limit or (len(wrong) == len(self._servers) and not is_resolving):
+            is_late = monotonic() + max(pause, _BACKOFF_MIN) + needed > limit
+            if is_late or (len(wrong) == len(self._servers) and not is_resolving):
                 raise self._failure(last, was_sent, begun)
             # A long poll retries for most of a minute before it raises.
             if waits and monotonic() > (warns_at := warns_at or monotonic() + self._settings.patience):

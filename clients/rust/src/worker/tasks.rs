@@ -14,7 +14,7 @@ use serde_json::{
     value::{RawValue, to_raw_value},
 };
 
-use super::{Claimed, Failure, Worker, shutdown_signal};
+use super::{Claimed, Failure, Worker, shutdown_signals};
 use crate::{
     ClientError, Task,
     queue::{QueueName, WorkType},
@@ -94,7 +94,7 @@ impl Worker {
     /// Like [`Worker::run`], for typed tasks. Unless the claim names types and queues, the worker claims those of the tasks, and
     /// the queues take turns.
     pub async fn run_tasks(&self, tasks: Tasks) -> Result<(), ClientError> {
-        self.work_on(tasks, shutdown_signal(), shutdown_signal()).await
+        self.work_on(tasks, shutdown_signals(1), shutdown_signals(2)).await
     }
 
     /// Like [`Worker::run_tasks`], until `end` is ready.
