@@ -211,7 +211,9 @@ impl MemoryMonitor {
     /// Notes that this many bytes are on their way into the state.
     pub(crate) fn note_added(&self, bytes: u64) {
         let added_bytes = self.added_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
-        if added_bytes >= CHECK_AFTER_BYTES {
+        // With a small limit, the steps of backpressure are only a few megabytes apart.
+        let step_bytes = self.use_now().map_or(u64::MAX, |it| it.max_bytes / 128);
+        if added_bytes >= CHECK_AFTER_BYTES.min(step_bytes) {
             self.added_bytes.store(0, Ordering::Relaxed);
             self.check_now.notify_one();
         }
