@@ -160,7 +160,7 @@ def test_rows_have_the_trace(database):
 
 
 def test_the_page(postgres, database, client, shell):
-    [setup, _, check], [add, resend] = blocks("sh"), blocks("sql")
+    [setup, _, check, in_schema], [add, resend] = blocks("sh"), blocks("sql")
     database.execute("DROP TABLE quorate_outbox; CREATE TABLE users (id serial, email text)")
     Path("signup.py").write_text(blocks("python")[0])
     shell(setup + "quorate worker signup:app &")
@@ -171,6 +171,9 @@ def test_the_page(postgres, database, client, shell):
     database.execute("INSERT INTO quorate_outbox (job, error) VALUES ('{}', 'corrected')")
     database.execute(resend)
     shell(check)
+    database.execute("CREATE SCHEMA app")
+    shell(f"URL=$QUEUE_OUTBOX_DATABASE\n{in_schema}")
+    database.execute("DROP TABLE app.quorate_outbox; DROP SCHEMA app")
 
 
 def test_the_example(postgres, database, client, shell, monkeypatch):

@@ -258,7 +258,7 @@ def test_whitespace_around_a_token_is_ignored(server, way, tmp_path, monkeypatch
         ("QUEUE_ACCESS_TOKEN", f"Bearer {AUTHORITY.token}", "malformed token"),
         ("QUEUE_ACCESS_TOKEN", AUTHORITY.token[:9] + AUTHORITY.token[10:], "malformed token"),
     ],
-    ids=range(12),
+    ids=range(13),
 )
 def test_a_secret_in_the_wrong_place_is_refused_and_not_shown(variable, value, told, monkeypatch):
     monkeypatch.delenv("QUEUE_ACCESS_TOKEN")

@@ -90,11 +90,15 @@ test("inline runs the task without a database", () =>
     assert.equal((await app.client.get(await send.addInTransaction(undefined, { to: "bob" }))).result, "sent to bob");
   }));
 
-test("shared cases get the server's verdicts", async () => {
-  const { validate } = await import("../dist/esm/validation.js");
+test("shared cases get the server's verdicts", () => {
+  const camel = (fields) => Object.fromEntries(Object.entries(fields).map(([name, value]) => [name.replace(/_(.)/g, (_, it) => it.toUpperCase()), value]));
   for (const line of readFileSync(new URL("../../conformance/jobs.txt", import.meta.url), "utf8").trim().split("\n").slice(2)) {
-    const job = { payload: 0, ...JSON.parse(`{${line.slice(8).replace(/<(.*?)\*(\d+)>/g, (_, text, count) => text.repeat(count))}}`) };
-    (line.startsWith("valid") ? assert.doesNotThrow : assert.throws)(() => validate(job, (id) => id !== job.work_id), Error, line);
+    const fields = JSON.parse(`{${line.slice(8).replace(/<(.*?)\*(\d+)>/g, (_, text, count) => text.repeat(count))}}`);
+    const { payload = 0, workId: id, workType: type = "t", runAtMs: runAt, backoff, ...options } = camel(fields);
+    const write = () => JSON.parse(new App().task(type, () => {}).outboxJson(payload, { id, runAt, backoff: backoff && camel(backoff), ...options }));
+    if (line.startsWith("valid")) assert.deepEqual({ ...write(), ...fields }, write(), line);
+    else if (fields.tags?.baggage) assert.equal(write().tags?.baggage, undefined);
+    else assert.throws(write, Error, line);
   }
   for (const delayMs of ["2160m", "35h  60m", "1.5 days", "p1dt12h"]) assert.equal(JSON.parse(send.outboxJson({}, { delayMs })).delay_ms, 129_600_000);
   assert.throws(() => send.outboxJson({}, { id: "own", dependsOn: ["own"] }), /dependsOn/);
