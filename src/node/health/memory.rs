@@ -238,9 +238,7 @@ impl MemoryMonitor {
         // counts, so that every step of backpressure still comes in turn.
         let kept_bytes = known.kept.follow(weight, now.process_bytes);
         let room_bytes = kept_bytes.min(2 * spent_bytes.saturating_sub(now.process_bytes));
-        // Without jobs there is always headroom.
-        let beside_jobs = BESIDE_JOBS_BYTES.min(max_bytes - max_bytes / 16);
-        let most_bytes = weight + weight / 10 * 3 + beside_jobs;
+        let most_bytes = weight + weight / 10 * 3 + beside_jobs_bytes(max_bytes);
         let used_bytes = now.process_bytes.saturating_sub(room_bytes).min(most_bytes);
         known.use_now = Some(MemoryUse { used_bytes: used_bytes + reserved_bytes, max_bytes });
         let was_short = known.lack.is_some_and(|lack| lack.pressure() >= Pressure::NoAdds);
@@ -284,6 +282,12 @@ impl LowMemory {
             self
         }
     }
+}
+
+/// The most memory that counts beside that of jobs, so that without jobs there is always headroom. A busy server does use it,
+/// because the log's cache, snapshots and the archive don't shrink with the limit.
+pub(crate) fn beside_jobs_bytes(max_bytes: u64) -> u64 {
+    BESIDE_JOBS_BYTES.min(max_bytes - max_bytes / 16)
 }
 
 /// How many whole quarters of the headroom between new jobs and long results are used, if `left_bytes` of it remain.

@@ -145,7 +145,7 @@ pub(super) fn a_voter_without_memory_is_purged_or_removed() {
 pub(super) fn a_rate_beyond_the_memory_gets_a_shorter_retention() {
     let mut closed = start(1);
     closed.cluster.kill(0);
-    closed.cluster.environment.push(("QUEUE_MEMORY_MAX_BYTES".into(), (180 << 20).to_string()));
+    closed.cluster.environment.push(("QUEUE_MEMORY_MAX_BYTES".into(), (256 << 20).to_string()));
     closed.boot(0);
     closed.run(0, "queue retention 90d");
     closed.run(0, "queue bench drain --jobs 3000 --batch 100 --consumers 2");

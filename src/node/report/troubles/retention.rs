@@ -9,7 +9,7 @@ use super::{
     text::{bytes, short, span},
 };
 use crate::{
-    node::{parts::Node, state::Window},
+    node::{health::beside_jobs_bytes, parts::Node, state::Window},
     queue::{Limits, RETENTION_MS_MIN, RetentionView, WallMs},
 };
 
@@ -19,8 +19,6 @@ const STEP_MS: u64 = 5_000;
 /// The memory of an id, bytes, until there are this many tombstones to measure it.
 const ID_BYTES: u64 = 52;
 const MEASURED_FROM: u64 = 1_000;
-/// A busy server needs about this much memory for other things, bytes, but a small one may get by with two thirds of its limit.
-const OTHER_BYTES: u64 = 200 << 20;
 /// With more time left than this, and much memory, the rate is probably a peak that ends in time.
 const SOON_MINUTES: u64 = 360;
 /// The retentions that the remedy may name, in minutes.
@@ -37,8 +35,8 @@ pub(super) struct IdGrowth {
     retention: RetentionView,
     /// The jobs that have ended in the last minute.
     per_minute: u64,
-    /// The least `memory_max_bytes` that is known, what its server uses beside the state, and that server.
-    smallest: (u64, u64, String),
+    /// The least `memory_max_bytes` that is known, and its server.
+    smallest: (u64, String),
     /// A server for whose memory finished jobs are evicted.
     evicting: Option<String>,
 }
@@ -47,20 +45,19 @@ impl IdGrowth {
     /// `None` without a memory limit.
     pub(super) fn of(node: &Node, now: WallMs, ended_per_minute: u64) -> Option<Self> {
         let me = node.shared.replica.status().borrow().me.label.clone();
-        let own = node.health.memory().use_now().map(|it| (it.max_bytes, it.used_bytes, me));
+        let own = node.health.memory().use_now().map(|it| (it.max_bytes, me));
         // Whole jobs fill a server long before ids do. It then reports its limit.
         let others = node.health.evicting_for_memory();
         let evicting = others.first().map(|(peer, _)| peer.label.clone());
-        let others = others.into_iter().map(|(peer, it)| (it.max_bytes, it.used_bytes, peer.label));
-        let (max_bytes, used_bytes, server) = others.chain(own).min()?;
+        let smallest =
+            others.into_iter().map(|(peer, it)| (it.max_bytes, peer.label)).chain(own).min()?;
         node.shared.replica.look(|machine| {
-            let state_bytes = machine.state().weight() / 5 * 6 + machine.state().reserved_weight();
             let window = Window::until(WallMs(now.0.saturating_sub(STEP_MS)), STEP_MS, STEPS);
             let per_minute = machine.statistics().rates(STEP_MS)?.sum_of(None, window).completed;
             Some(Self {
                 retention: machine.state().retention(),
                 per_minute: ended_per_minute.max(per_minute.into()),
-                smallest: (max_bytes, used_bytes.saturating_sub(state_bytes), server),
+                smallest,
                 evicting,
             })
         })
@@ -90,13 +87,11 @@ impl IdGrowth {
     fn problem(&self) -> Option<Problem> {
         let RetentionView { retention_ms, tombstones, tombstone_bytes, can_shorten, .. } =
             self.retention;
-        let (max_bytes, other_bytes, server) = &self.smallest;
+        let (max_bytes, server) = &self.smallest;
         let id_bytes =
             if tombstones < MEASURED_FROM { ID_BYTES } else { tombstone_bytes / tombstones };
-        // The log's cache, the archive and snapshots don't shrink with the limit.
-        let other_bytes = (max_bytes / 3 * 2).max(*other_bytes).min(OTHER_BYTES);
         // The allocator needs a fifth more than the state counts.
-        let room_bytes = max_bytes.saturating_sub(other_bytes) / 6 * 5;
+        let room_bytes = (max_bytes - beside_jobs_bytes(*max_bytes)) / 6 * 5;
         let minute_bytes = self.per_minute * id_bytes;
         let needed = |ms| minute_bytes * (Limits::default().id_retention_ms(ms) / 60_000);
         let (needed_bytes, left_bytes) =
@@ -178,7 +173,7 @@ mod tests {
             can_shorten: minutes > 5,
             ..RetentionView::default()
         };
-        let smallest = (751_000_000, 0, "n1".into());
+        let smallest = (751_000_000, "n1".into());
         IdGrowth { retention, per_minute: 60 * per_second, smallest, evicting: None }
     }
 
@@ -199,12 +194,9 @@ mod tests {
     }
 
     #[test]
-    fn other_memory_of_a_small_server_shortens_the_forecast() {
-        let full_in = |other_mb: u64| {
-            let smallest = (180 << 20, other_mb << 20, "n1".into());
-            IdGrowth { smallest, ..growth(1400, 60, 140_000) }.problem().unwrap().full_in
-        };
-        assert_eq!([40, 165].map(full_in), [None, Some(Duration::from_mins(1))]);
+    fn a_small_server_has_little_room_for_ids() {
+        let small = IdGrowth { smallest: (180 << 20, "n1".into()), ..growth(1400, 60, 80_000) };
+        assert_eq!(small.problem().unwrap().full_in, Some(Duration::from_mins(1)));
     }
 
     #[test]
