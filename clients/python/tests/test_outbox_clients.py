@@ -172,7 +172,7 @@ def test_the_page(postgres, database, client, shell):
     database.execute(resend)
     shell(check)
     database.execute("CREATE SCHEMA app")
-    shell(f"URL=$QUEUE_OUTBOX_DATABASE\n{in_schema}")
+    shell(in_schema.replace("$URL", postgres.url))
     database.execute("DROP TABLE app.quorate_outbox; DROP SCHEMA app")
 
 
