@@ -127,7 +127,7 @@ func textBytes(text string) int {
 	return len(string([]rune(text)))
 }
 
-// fitTraceTags shortens or drops the trace tags for which a server would reject the job. It leaves room for reserved tags.
+// fitTraceTags shortens or drops the trace tags for which a server would reject the job. It leaves slots for reserved tags.
 func (s *jobSpec) fitTraceTags(reserved int) {
 	names := []string{"traceparent", "sentry-trace", "tracestate", "baggage"} // The most important come first.
 	given := s.Tags

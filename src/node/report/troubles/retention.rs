@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_server_has_little_room_for_ids() {
+    fn a_small_server_has_little_memory_for_ids() {
         let small = IdGrowth { smallest: (180 << 20, "n1".into()), ..growth(1400, 60, 80_000) };
         assert_eq!(small.problem().unwrap().full_in, Some(Duration::from_mins(1)));
     }

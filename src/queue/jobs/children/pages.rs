@@ -318,7 +318,7 @@ impl State {
             let is_newest = !newer.any(|it| it > parent && self.set_of_child(it).is_some());
             exempt = exempt.min(fitting.max(usize::from(is_newest && level <= DEPTH_MAX)));
         }
-        // Nothing would make room for a new batch's first item. All other children get their turn.
+        // Nothing would free capacity for a new batch's first item. All other children get their turn.
         if parent.is_none() {
             self.room(&jobs[0].queue).check_size(0, jobs[0].payload.bytes.len() as u64)?;
         }
