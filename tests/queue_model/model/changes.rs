@@ -35,6 +35,9 @@ impl Model {
             return Err(invalid(0, "priority", "must be 0 to 100"));
         }
         let new = changed(&job.new, change);
+        if new.tags.len() > 16 {
+            return Err(invalid(0, "tags", "must be at most 16"));
+        }
         let new_size = new.payload.bytes.len() as u64;
         let moves = new.queue != job.new.queue;
         if moves {

@@ -131,7 +131,8 @@ impl Model {
 
     /// The set that has all items of a page, if the page's attempt has released the parent.
     fn repeated_after_release(&self, page: &AddChildren, token: Token) -> Option<usize> {
-        let job = &self.jobs[self.position_of(&page.parent)?];
+        let job =
+            &self.jobs[self.position_of(&page.parent).filter(|_| !self.is_hidden(&page.parent))?];
         let end = job.attempts.iter().find(|it| it.token == token.0)?.end.as_ref()?;
         let set = self.set_named(job, &page.name)?;
         let is_known = page.offset as usize + page.add.jobs.len() <= self.sets[set].rows.len();
