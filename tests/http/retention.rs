@@ -172,3 +172,23 @@ async fn a_forgotten_dependency_is_omitted_under_an_id_that_is_safe_to_show() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forgotten_dependency_that_expired_is_listed_as_failed() {
+    let clock = SkippingClock::start();
+    let site = Setup { clock: clock.clone(), ..Setup::default() }.start().await;
+    site.until_upgraded().await;
+    site.add(json!({"work_id": "part", "queue": "b", "expires_in_ms": 60_000})).await;
+    site.add(json!({"work_id": "sum", "depends_on": ["part"]})).await;
+    eventually("the dependency is forgotten", async || {
+        clock.skip(3_600_000);
+        site.add(json!({"queue": "other"})).await;
+        let known = |state: &State| state.job(&"part".parse().unwrap()).is_some();
+        !site.handle.read(Consistency::Stale, TIMEOUT, known).await.unwrap().value
+    })
+    .await;
+    site.call("/work/retry", json!({"work_id": "sum", "ignore_dependencies": true})).await;
+    let claim = json!({"node_id": "w", "queues": ["default"], "dependencies": true});
+    let listed = site.call("/work/claim", claim).await["work"]["dependencies"].take();
+    assert_eq!(listed, json!([{"work_id": "part", "state": "failed"}]));
+}

@@ -39,10 +39,12 @@ struct Gone {
     is_reused: bool,
     /// Whether the dependent job requires it to complete. Otherwise nothing is known of its state.
     is_required: bool,
+    /// Whether it is known to have ended without completing. Then only a retry that ignores dependencies has let the job run.
+    is_lost: bool,
 }
 
 impl Gone {
-    /// Lists it as a completed job whose result is omitted, so that the job doesn't run as if it had no such input.
+    /// Lists it as failed, or as a completed job whose result is omitted, so that the job doesn't run as if it had no such input.
     ///
     /// It gets a made-up id if its own would mislead or reveal something: clients read an omitted result by its id, and nobody
     /// knows any more which tenant it belonged to.
@@ -53,7 +55,8 @@ impl Gone {
             let made_up = format!("unknown-{}", call.server.handle.fresh_id());
             JobId::parse(&made_up).expect("a fresh id is a name")
         };
-        Dependency { work_id, state: JobState::Completed, result: None, omitted: true }
+        let state = if self.is_lost { JobState::Failed } else { JobState::Completed };
+        Dependency { work_id, state, result: None, omitted: !self.is_lost }
     }
 }
 
@@ -155,7 +158,8 @@ fn known_in(call: &Call, state: &State, job: &JobId) -> Vec<Known> {
         (views.into_iter().peekable(), state.needs_all_dependencies(&job.id));
     let is_reused = |id| state.outline(id).is_some_and(|later| call.sees(later.queue.as_ref()));
     let known = job.depends_on.iter().map(|id| {
-        let gone = || Gone { id: id.clone(), is_reused: is_reused(id), is_required };
+        let is_lost = state.has_lost_dependency(&job.id, id);
+        let gone = || Gone { id: id.clone(), is_reused: is_reused(id), is_required, is_lost };
         views
             .next_if(|it| it.id == *id)
             .map_or_else(|| Known::Forgotten(gone(), job.added_at), classify)

@@ -472,6 +472,11 @@ impl State {
         job.relations().map_or(0, |relations| relations.depends_on.len())
     }
 
+    /// Whether a job's dependency has left the state without having completed.
+    pub fn has_lost_dependency(&self, id: &JobId, dependency: &JobId) -> bool {
+        matches!(self.find(id), Some(FoundJobOrTombstone::Job(job)) if self.has_lost(&job, dependency))
+    }
+
     /// Whether a job runs by itself only if all of its dependencies have completed.
     pub fn needs_all_dependencies(&self, id: &JobId) -> bool {
         let Some(FoundJobOrTombstone::Job(job)) = self.find(id) else { return false };
