@@ -33,7 +33,7 @@ pub struct Database {
     tls: TlsSettings,
     begin: String,
     /// The names of the parameters that have no effect.
-    pub(crate) ignored: Vec<String>,
+    ignored: Vec<String>,
 }
 
 impl Database {
@@ -75,6 +75,12 @@ impl Database {
             .collect::<Option<_>>()
             .ok_or("port must be a number up to 65535, and hostaddr an IP address")?;
         Ok(Self { servers, tls, begin, ignored })
+    }
+
+    /// Names the parameters that have no effect, if there are any.
+    pub fn warning(&self) -> Option<String> {
+        let names = self.ignored.join(", ");
+        (!names.is_empty()).then(|| format!("ignoring these parameters of the database: {names}"))
     }
 
     /// Connects to the first host that responds. Accepts a replica only if it is the only host, and not with `must_write`.

@@ -37,11 +37,8 @@ pub async fn relay(
     cluster: &Client,
     stop: impl Future<Output = ()>,
 ) -> Result<(), Error> {
-    if !database.ignored.is_empty() {
-        tracing::warn!(
-            "ignoring these parameters of the database: {}",
-            database.ignored.join(", ")
-        );
+    if let Some(warning) = database.warning() {
+        tracing::warn!("{warning}");
     }
     let relay = Relay { database, cluster, is_stopping: Cell::new(false) };
     let stopped = async {

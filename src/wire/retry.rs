@@ -158,7 +158,7 @@ pub struct RetryResponse {
     /// `true` if the queue has more jobs in that state, because of `limit` or because the queue is full.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub more: bool,
-    /// How many jobs stay in that state because a dependency expired and is gone. They need `ignore_dependencies`.
+    /// How many jobs can't be retried, for example because a dependency expired and is gone. Retry one by its id to see the reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skipped: Option<usize>,
     /// `true` if an earlier call already did this; absent otherwise.

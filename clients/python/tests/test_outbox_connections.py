@@ -34,6 +34,7 @@ def test_usual_connection_strings_work(postgres):
         f"host=a,b hostaddr=127.0.0.1,127.0.0.1 port={postgres.port} user=tests dbname=postgres",
     ):
         assert exit_code(text, PGPASSWORD="wrong") == 0
+    assert "database: colour" in outbox("status", "--database", f"{url}?colour=red").stderr
 
 
 def test_certificates_are_verified_as_sslmode_says(postgres, tmp_path):

@@ -93,13 +93,13 @@ impl BulkOperation {
     pub(super) fn skipped(&self, count: u64) -> String {
         let why = match self.deed {
             BulkDeed::Retry => {
-                "a dependency expired and is gone (use --ignore-dependencies to run without it), or the queue was deleted, or a workflow has unsaved steps (use `queue retry ID` with --from or --fresh), or a child's parent has read its outcome (retry the parent)"
+                "a dependency expired and is gone (use --ignore-dependencies to run without it), or the queue was deleted, or the payload exceeds the queue's max_bytes, or a workflow has unsaved steps (use `queue retry ID` with --from or --fresh), or a child's parent has read its outcome (retry the parent)"
             }
             BulkDeed::Change if self.change.as_ref().is_some_and(|it| it.back) => {
                 "the source queue was deleted (use --to QUEUE), or the job was claimed or has ended"
             }
             BulkDeed::Change if self.change.as_ref().is_some_and(|it| it.queue.is_some()) => {
-                "the state changed meanwhile, or the move would deadlock the job's group"
+                "the state changed meanwhile, the payload exceeds the queue's max_bytes, or the move would deadlock the job's group"
             }
             _ => "the state changed meanwhile, or doesn't allow this",
         };

@@ -54,7 +54,7 @@ pub(crate) struct LogsArgs {
     /// Follow the output until the job has ended; exit code 7 if it didn't complete.
     #[arg(short, long)]
     follow: bool,
-    /// Begin with the latest attempt.
+    /// Begin with the latest claim: the latest attempt, or its part after a sleep or wait.
     #[arg(long)]
     last: bool,
     /// Begin with the last N lines.

@@ -8,7 +8,9 @@ use outbox::{Database, Error, REQUEST_TIMEOUT, SCHEMA, Status};
 use crate::{
     cli::{
         base::{Exit, Failure, signals::Signals},
-        output::report::{Cell, CommandOutput, OutputStyle, Table, cannot_print, print, readable},
+        output::report::{
+            Cell, CommandOutput, OutputStyle, Table, cannot_print, print, print_stderr, readable,
+        },
         server::logging,
         session::{Credentials, client},
     },
@@ -105,6 +107,9 @@ async fn relay(
 }
 
 async fn status(database: &Database, is_check: bool, style: OutputStyle) -> Result<Exit, Failure> {
+    if let Some(warning) = database.warning().filter(|_| !style.is_json()) {
+        print_stderr(&format!("warning: {}\n", readable(&warning)));
+    }
     let status = Status::read(database).await.map_err(failure)?;
     let mut lines =
         vec![("waiting", status.waiting.to_string()), ("rejected", status.rejected.to_string())];
