@@ -313,6 +313,15 @@ def test_a_fresh_process_follows_a_leaked_thread_and_a_crash(start, tmp_path, ca
     assert "exited with code 3" in warning
 
 
+def test_a_finished_job_resets_the_restart_delay(start, capfd):
+    crashes = jobs("end", 3, payload={"how": "exit"}, group="in-order")
+    worker = start("-m", "quorate", "worker", "tasks:app", "--processes", "1")
+    assert len({it.result(60) for it in crashes}) == 3
+    worker.terminate()
+    assert worker.wait(20) == 0
+    assert capfd.readouterr().err.count("restarting in 0.5 s") == 3
+
+
 @pytest.mark.parametrize(("processes", "each", "told"), [(None, 1, "requires"), (1, 0, "at least 1")])
 def test_a_wrong_number_of_jobs_is_refused(server, processes, each, told):
     flags = ["--jobs-per-process", str(each), *(["--processes", str(processes)] if processes else [])]

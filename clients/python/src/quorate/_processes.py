@@ -162,6 +162,8 @@ class Supervisor:
             self._count -= 1
             return
         lived = monotonic() - child.began_at
+        if child.has_finished_job:  # One job killed it, so the other jobs shouldn't wait long.
+            self._backoff = 0.0
         self._backoff = min(max(self._backoff * 2, _BACKOFF_MIN), _BACKOFF_MAX) if lived < _STABLE_AFTER else 0.0
         self._next_at = monotonic() + self._backoff
         log.warning("worker process %d %s; restarting in %.1f s", child.process.pid, _described(child, code), self._backoff)
@@ -214,6 +216,8 @@ class _WorkerProcess:
         self.is_exiting = False
         #: Whether one of its functions has outlasted its time limit.
         self.is_overdue = False
+        #: Whether one of its functions has returned or raised.
+        self.has_finished_job = False
         self.jobs = RunningJobs(options["concurrency"])
         #: What it has resolved. Later processes start with that, because DNS may be down by then.
         self.addresses: KnownAddresses = {}
@@ -273,6 +277,7 @@ class _ChildRun(_WorkerRun):
     def __init__(self, worker: Worker, jobs_max: int | None, jobs: RunningJobs, status_pipe: Any) -> None:
         super().__init__(worker, jobs_max)
         self._running_jobs, self._status_pipe = jobs, status_pipe
+        self._has_finished_job = False
 
     def announce_exit(self, *, is_overdue: bool = False) -> None:
         """Keep the supervisor from reporting a crash."""
@@ -284,9 +289,14 @@ class _ChildRun(_WorkerRun):
     async def _call(self, job: AsyncClaimed, begun: float) -> tuple[Any, BaseException | None] | None:
         self._running_jobs.add(job)
         try:
-            return await super()._call(job, begun)
+            outcome = await super()._call(job, begun)
         finally:
             self._running_jobs.remove(job.token)
+        if outcome is not None and not self._has_finished_job:
+            self._has_finished_job = True
+            with suppress(OSError):  # The parent may have died.
+                self._status_pipe.send(("has_finished_job", True))
+        return outcome
 
     def _forward_overdue(self, token: int) -> None:
         self._running_jobs.remove(token)
