@@ -24,14 +24,15 @@ const isShort = (value: unknown): boolean => isTextWithin(value, TAG_BYTES_MAX);
 /** The ms of each unit of a duration. */
 const UNITS: [RegExp, number][] = [
   [/^(ms|msecs?|milli(second)?s?)$/, 1], [/^s(ec(ond)?s?)?$/, 1000], [/^m(in(ute)?s?)?$/, 60_000], [/^h((ou)?rs?)?$/, 3_600_000],
-  [/^d(ays?)?$/, 86_400_000], [/^w((ee)?ks?)?$/, 604_800_000], [/^(us|usecs?|micro(second)?s?)$/, 1e-3], [/^(ns|nsecs?|nano(second)?s?)$/, 1e-6],
+  [/^d(ays?)?$/, 86_400_000], [/^w((ee)?ks?)?$/, 604_800_000], [/^([uµ]s|[uµ]secs?|micro(second)?s?)$/, 1e-3], [/^(ns|nsecs?|nano(second)?s?)$/, 1e-6],
 ];
 
 /** Reads a duration such as "1h 30m" or "PT30S", as plain JavaScript may give it. Returns `NaN` for other texts. */
 export function msOf(text: string): number {
-  const plain = text.trim().toLowerCase().replace(/^p((?:\d+[wd])*)(?:t(.+))?$/, "$1$2").replace(/(\d+):(\d\d):([\d.]+)$/, "$1h$2m$3s");
-  const terms = plain.split(/(?<=[a-z]),?\s*(?=\d)/).map((part) => /^(\d+(?:\.\d+)?)\s*([a-z]+)$/.exec(part) ?? []);
-  return Math.floor(terms.reduce((sum, [, count, unit]) => sum + Number(count) * Number(UNITS.find(([name]) => name.test(unit ?? ""))?.[1]), 0));
+  const plain = text.trim().toLowerCase().replace(/^\+/, "").replace(/^p((?:\d+[wd])*)(?:t(.+))?$/, "$1$2").replace(/(\d+):(\d\d):([\d.]+)$/, "$1h$2m$3s");
+  const terms = plain.split(/(?<=[a-z]),?\s*(?=\d)/).map((part) => /^(\d+(?:\.\d+)?)\s*([a-zµ]+)$/.exec(part) ?? []);
+  // The sum starts above 0, because 1.005 * 1000 is less than 1005.
+  return Math.floor(terms.reduce((sum, [, count, unit]) => sum + Number(count) * Number(UNITS.find(([name]) => name.test(unit ?? ""))?.[1]), 1e-7));
 }
 
 function duration(min: number, max = CENTURY): Rule {

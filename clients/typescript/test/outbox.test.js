@@ -100,6 +100,7 @@ test("shared cases get the server's verdicts", () => {
     else if (fields.tags?.baggage) assert.equal(write().tags?.baggage, undefined);
     else assert.throws(write, Error, line);
   }
-  for (const delayMs of ["2160m", "35h  60m", "1.5 days", "p1dt12h", "1 day 12:00:00", "129600000000us"]) assert.equal(JSON.parse(send.outboxJson({}, { delayMs })).delay_ms, 129_600_000);
+  for (const delayMs of ["2160m", "35h  60m", "1.5 days", "p1dt12h", "1 day 12:00:00", "129600000000µs", "+36h"]) assert.equal(JSON.parse(send.outboxJson({}, { delayMs })).delay_ms, 129_600_000);
+  assert.equal(JSON.parse(send.outboxJson({}, { delayMs: "1.005s" })).delay_ms, 1005);
   assert.throws(() => send.outboxJson({}, { id: "own", dependsOn: ["own"] }), /dependsOn/);
 });
