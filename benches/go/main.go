@@ -62,17 +62,24 @@ var systems = map[string]func(address string) func(count int){
 		river.AddWorker(config.Workers, river.WorkFunc(func(context.Context, *river.Job[mail]) error { handled <- struct{}{}; return nil }))
 		must(0, must(river.NewClient(connect(), &config)).Start(ctx))
 		return func(count int) {
-			must(producer.InsertMany(ctx, slices.Repeat([]river.InsertManyParams{{Args: job}}, count)))
+			if count == 1 {
+				must(producer.Insert(ctx, job, nil))
+			} else {
+				must(producer.InsertManyFast(ctx, slices.Repeat([]river.InsertManyParams{{Args: job}}, count)))
+			}
 		}
 	},
 	"asynq": func(address string) func(int) {
 		redis := asynq.RedisClientOpt{Addr: address, PoolSize: slots}
-		server := asynq.NewServer(redis, asynq.Config{Concurrency: slots, TaskCheckInterval: 10 * time.Millisecond, LogLevel: asynq.ErrorLevel})
-		must(0, server.Start(asynq.HandlerFunc(func(context.Context, *asynq.Task) error { handled <- struct{}{}; return nil })))
+		// One server dequeues serially, and would wait for an fsync per job.
+		for range 8 {
+			server := asynq.NewServer(redis, asynq.Config{Concurrency: slots / 8, TaskCheckInterval: 8 * time.Millisecond, LogLevel: asynq.ErrorLevel})
+			must(0, server.Start(asynq.HandlerFunc(func(context.Context, *asynq.Task) error { handled <- struct{}{}; return nil })))
+		}
 		client := asynq.NewClient(redis)
 		return func(count int) {
 			for range count {
-				must(client.Enqueue(asynq.NewTask("mail", []byte(job.Body))))
+				must(client.Enqueue(asynq.NewTask("mail", make([]byte, 128))))
 			}
 		}
 	},
