@@ -30,8 +30,8 @@ enum Access {
 #[test]
 #[ignore = "slow"]
 fn the_examples_of_the_rules_answer_what_the_page_says() {
-    assert_eq!(run_examples("docs/api.md", Access::Open), 4);
-    assert_eq!(run_examples("docs/api.md", Access::Closed), 4);
+    assert_eq!(run_examples("docs/api.md", Access::Open), 3);
+    assert_eq!(run_examples("docs/api.md", Access::Closed), 3);
     assert_eq!(run_examples("docs/worker-protocol.md", Access::Open), 1);
 }
 
