@@ -42,11 +42,19 @@ class DeployGenerator(Generator):
         parent["children"] = children
 
 
+def _sleeps(program: Node) -> set[tuple[str, frozenset[str]]]:
+    """Return the name of each sleep, with the names before it."""
+    names = [it["name"] for it in walk(program) if "name" in it]
+    return {(name, frozenset(names[:at])) for at, name in enumerate(names) if name.startswith("sleep")}
+
+
 def violations(case: Case, client: Client) -> Iterator[str]:
     """Yield everything that is wrong with a case that has run."""
     # Threads have no order, so only their end is checked.
     is_ordered = client.is_ordered or is_sequential(case.program)
     done, calls, deployed, has_left = dict[str, str](), dict[int, set[str]](), set[int](), False
+    old, new = case.program["children"]
+    moved = _sleeps(new) - _sleeps(old)
     for token, kind, name, value in case.history():
         if kind == "begin":
             calls[token] = set()
@@ -62,8 +70,11 @@ def violations(case: Case, client: Client) -> Iterator[str]:
             if is_ordered and (missed := done.keys() - calls[token]):
                 yield f"path: run {token} executes {name}, but hasn't called {sorted(missed)}"
             done[name] = value
-        has_left |= token in deployed and (kind == "execute" or (kind, name) == ("report", "page"))
-    old, new = case.program["children"]
+        if token in deployed:
+            has_left |= kind == "execute" or (kind, name) == ("report", "page")
+            # A sleep that the deploy added or moved is saved like a step.
+            if kind == "waited" or (kind, name) == ("report", "wait"):
+                has_left |= any(sleep in calls[token] for sleep, _ in moved)
     may_stop = old != new and (has_left or max(calls, default=0) in deployed)
     if not case.job:
         yield "stuck: the job never ends"
