@@ -86,7 +86,7 @@ fn seeds_of(version: u32) -> Range<u64> {
         6 => (16_000, 4 * SEEDS / 5),
         7 => (21_000, 4 * SEEDS / 5),
         8 => (26_000, 9 * SEEDS / 5),
-        9 => (31_000, 9 * SEEDS / 5),
+        9 => (31_000, 11 * SEEDS / 5),
         _ => panic!("choose seeds for version {version}"),
     };
     first..first + count
