@@ -697,6 +697,11 @@ impl Cluster<'_> {
         self.order(owed);
     }
 
+    /// Withdraws the last order, which its host would otherwise repeat after every restart.
+    pub fn withdraw_order(&self) {
+        self.orders.send_replace(None);
+    }
+
     /// Counts the replicas that have got their first vote without an order.
     fn count_joins(&mut self) {
         let [added, _, replaced] = CHANGES;

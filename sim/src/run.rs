@@ -266,6 +266,7 @@ impl Run<'_> {
             self.cluster.order_return();
             self.step_until(self.cluster.elapsed() + BETWEEN_ORDERS)?;
         }
+        self.cluster.withdraw_order();
         Ok(())
     }
 
