@@ -50,8 +50,8 @@ sim-mutants:
 
 # How long one apply takes while a million jobs are purged, or a snapshot of them is written.
 bench-stalls:
-    cargo bench -p queue --bench purge_stall
-    cargo bench -p queue --bench snapshot_stall
+    cargo bench --bench purge_stall
+    cargo bench --bench snapshot_stall
 
 # Breaks the rules of the queue on purpose and shows which breaks no test notices: hours for all, so a
 # shard of them (`just mutants 0/24`). Wants `cargo install cargo-mutants`.
@@ -61,4 +61,4 @@ mutants shard:
 # The instructions of one claim with up to a million jobs in its way. Needs no quiet machine.
 bench-claims:
     @command -v valgrind >/dev/null || (apt-get update -q && apt-get install -qy valgrind)
-    cargo bench -p queue --bench claim_cost
+    cargo bench --bench claim_cost

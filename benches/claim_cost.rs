@@ -1,6 +1,6 @@
 //! What one claim costs, in instructions, with very many jobs in its way that it must not be granted.
 //!
-//! `cargo bench -p queue --bench claim_cost [-- JOBS [--only OBSTACLE]]` runs itself under Callgrind (Debian package `valgrind`),
+//! `cargo bench --bench claim_cost [-- JOBS [--only OBSTACLE]]` runs itself under Callgrind (Debian package `valgrind`),
 //! which counts the instructions of one apply of an entry with one claim, and nothing else: a count is
 //! the same on a busy machine and on an idle one. Each row is an obstacle, each column a way to claim;
 //! a cell is the mean of a few claims, and its ratio to the same claim with nothing in the way. It

@@ -1,7 +1,7 @@
 //! The rules through hours at full speed, on a clock of their own: whether adds are refused, whether ids are known for their two
 //! hours, and how much memory the finished jobs take.
 //!
-//! `cargo bench -p queue --bench hours [-- HOURS [JOBS_A_SECOND [MEGABYTES]]]` adds, claims and completes that many jobs a second
+//! `cargo bench --bench hours [-- HOURS [JOBS_A_SECOND [MEGABYTES]]]` adds, claims and completes that many jobs a second
 //! for so many hours of the queue's clock [4, 2500], and prints a row for each half hour. Beyond so many megabytes [2400] the
 //! state makes room, as a leader asks it to. It fails when an add is refused, an id is forgotten, or the memory still grows
 //! after the second hour.

@@ -2,7 +2,7 @@
 //! that fails a hundred thousand, a hundred thousand leases that end in one instant, and a million
 //! children that are cancelled, retried or dropped.
 //!
-//! `cargo bench -p queue --bench purge_stall [-- [children] JOBS]` prints a row for each, or only for the children,
+//! `cargo bench --bench purge_stall [-- [children] JOBS]` prints a row for each, or only for the children,
 //! alone and while a snapshot shares every job. Each of these takes effect at once and is worked off in bounded steps (guarantees, rule 9):
 //! the table says in how many entries, and how long the longest took. After every entry the counts
 //! must be what they should be, and every entry of a purge claims: nothing may be granted. It fails when an apply

@@ -1,6 +1,6 @@
 //! What jobs of several shapes take of the server's allocator, and what a job's whole life costs in batches of a hundred.
 //!
-//! `cargo bench -p queue --bench shapes` prints both. The hashes must stay the same when only the form in memory changes.
+//! `cargo bench --bench shapes` prints both. The hashes must stay the same when only the form in memory changes.
 //! `-- life JOBS` runs only the batches, for a profiler; `-- restore JOBS` times the reading of a snapshot.
 
 #![expect(clippy::print_stdout, reason = "a benchmark prints its counts")]

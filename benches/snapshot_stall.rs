@@ -1,6 +1,6 @@
 //! How long one apply takes while a snapshot of a million jobs is being written, and without one.
 //!
-//! `cargo bench -p queue --bench snapshot_stall [-- JOBS]` prints a table: by the wall clock, and by this thread's
+//! `cargo bench --bench snapshot_stall [-- JOBS]` prints a table: by the wall clock, and by this thread's
 //! processor time, which leaves out the moments when the machine ran somebody else. Every other entry adds and claims
 //! a job, the one after completes it; the snapshot's records are encoded and written to a file beside it, as a
 //! voter does. It fails if an apply took more than [`LIMIT`] of CPU time. The machine itself pauses threads while a

@@ -19,11 +19,3 @@ pub mod worker;
 pub use queue;
 pub use quorate_client as client;
 pub use wire;
-
-// Without `-p`, Cargo adds the features of `tests/features`.
-#[cfg(not(any(debug_assertions, fuzzing)))]
-const _: () = assert!(
-    !raft::HAS_FAULTS,
-    "this build would contain test features. Use `cargo build --release -p quorate` or `cargo run --release -p quorate`. \
-     For optimized tests, use `cargo test --release --config profile.release.debug-assertions=true`"
-);

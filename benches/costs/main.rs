@@ -1,7 +1,7 @@
 //! What one operation costs the rules of the queue, in instructions and memory: counts that are the same on a busy
 //! machine and on an idle one.
 //!
-//! `cargo bench -p queue --bench costs` runs itself under Callgrind (Debian package `valgrind`) and compares with
+//! `cargo bench --bench costs` runs itself under Callgrind (Debian package `valgrind`) and compares with
 //! `baseline.txt`. It fails when a count has risen by more than [`RISE_MAX`] %; `-- --accept` writes the new ones.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a benchmark prints its counts")]
@@ -11,7 +11,7 @@ use std::{
     fmt::Write as _,
     fs,
     path::{Path, PathBuf},
-    process::ExitCode,
+    process::{Command as Process, ExitCode},
 };
 
 use queue::{
@@ -58,6 +58,11 @@ fn main() -> ExitCode {
         counted(operation);
         return ExitCode::SUCCESS;
     }
+    if Process::new("valgrind").arg("--version").output().is_err() {
+        println!("SKIPPED: counting instructions requires Valgrind (Debian package `valgrind`)");
+        return ExitCode::SUCCESS;
+    }
+
     let accepts = arguments.iter().any(|argument| argument == "--accept");
     match compare(accepts) {
         Ok(()) => ExitCode::SUCCESS,
@@ -162,7 +167,7 @@ fn compare(accepts: bool) -> Result<(), String> {
     }
     Err(format!(
         "{} cost over {RISE_MAX} % more than benches/costs/baseline.txt says. If it is worth that, say why in the commit \
-         that has what `cargo bench -p queue --bench costs -- --accept` writes.",
+         that has what `cargo bench --bench costs -- --accept` writes.",
         risen.join(", ")
     ))
 }

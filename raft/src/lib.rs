@@ -86,6 +86,3 @@ pub use transport::{
     address_cache::{AddressCache, LookupStatus},
     os_net::OsNet,
 };
-
-/// Whether this build contains fault injection, outside the simulation. Only tests may.
-pub const HAS_FAULTS: bool = cfg!(all(feature = "faults", not(feature = "simulation")));

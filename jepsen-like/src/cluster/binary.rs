@@ -48,7 +48,7 @@ impl ServerBinary {
         let version = output_of(&path, &["--version"]).ok_or_else(|| {
             let path = path.display();
             RunError::Unable(format!(
-                "can't run {path}: build it (cargo build --release -p quorate), or name a `queue` with --queue-bin"
+                "can't run {path}: build it (cargo build --release), or name a `queue` with --queue-bin"
             ))
         })?;
         let serve = output_of(&path, &["serve", "--help"]).unwrap_or_default();

@@ -63,7 +63,7 @@ pub struct Limits {
     /// jobs stay in the state until there is capacity: no tombstone is removed early.
     pub tombstones_max: u64,
     /// How many jobs may change in one entry because of time alone (guarantees, rule 9). The rest waits for the next entry. 600
-    /// keep an apply below 5 ms (`cargo bench -p queue --bench purge_stall`); 2,000 took up to 15 ms.
+    /// keep an apply below 5 ms (`cargo bench --bench purge_stall`); 2,000 took up to 15 ms.
     pub steps_max: u32,
     /// How long the state remembers an operation by its request id, ms.
     pub memory_ms: u64,
