@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	version = "0.7.0"
+	version = "0.8.0"
 	// failureCooldown is how long a server that has failed is tried last.
 	failureCooldown = 5 * time.Second
 	// The timeout of a health check adapts between these bounds, because all servers may be distant.
