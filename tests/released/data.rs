@@ -1,7 +1,7 @@
 //! Data: today's build goes on with what a release left on disk, and answers what the release itself answered when it
 //! went on with the same.
 
-use std::{path::Path, process::Command, thread};
+use std::{fs, path::Path, process::Command, thread};
 
 use crate::{
     clocks::set_wall_clock,
@@ -33,6 +33,24 @@ fn data_of_older_releases_opens_whole() {
     for release in Release::older() {
         release.assert_kept("data", &differences(&release, built()));
     }
+}
+
+#[test]
+#[ignore = "slow"]
+fn settings_of_every_release_keep_their_values() {
+    for release in Release::all() {
+        let steps: Vec<Step> = release.lines("settings.jsonl");
+        release.assert_kept("settings", &compare(&with_settings(&release, built()), 0, &steps, BETWEEN_SERVERS));
+    }
+}
+
+/// A user who has the release's files of settings.
+pub(crate) fn with_settings(release: &Release, queue: &Path) -> User {
+    let user = User::of(queue);
+    for file in ["config.toml", "cluster.yaml"] {
+        fs::copy(release.path(file), user.path(file)).unwrap();
+    }
+    user
 }
 
 /// What this build makes of the release's data that the release did not.
@@ -82,6 +100,12 @@ fn opened(release: &Release, stored: &str, queue: &Path) -> Vec<String> {
 
 /// Starts a node on a copy of the data; else says why there is none.
 pub(crate) fn open(user: &mut User, release: &Release, stored: &str) -> Result<Server, String> {
+    unpack(user, release, stored)?;
+    start(user)
+}
+
+/// Puts a copy of the data into the user's folder `data`; else says why not.
+pub(crate) fn unpack(user: &mut User, release: &Release, stored: &str) -> Result<(), String> {
     let data = user.path("data").display().to_string();
     if stored == "backup" {
         let from = release.path("queue.backup").display().to_string();
@@ -97,17 +121,23 @@ pub(crate) fn open(user: &mut User, release: &Release, stored: &str) -> Result<S
     if stored == "closed" {
         user.set("QUEUE_CLUSTER_KEY_FILE", KEY);
     }
-    start(user)
+    Ok(())
 }
 
 /// Starts a node on the user's folder `data`, which the user's commands then ask; else returns its log.
 pub(crate) fn start(user: &mut User) -> Result<Server, String> {
+    let server = spawn(user);
+    if until(TIMEOUT, || is_open(user, &server)) { Ok(server) } else { Err(server.log(user)) }
+}
+
+/// Like [`start`], without waiting for the node.
+pub(crate) fn spawn(user: &mut User) -> Server {
     let (port, data) = (two_ports(), user.path("data").display().to_string());
     let listen = format!("127.0.0.1:{port}");
     let words = ["serve", "--node-id", "n1", "--data-dir", &data, "--listen", &listen];
     let server = Server::spawn(user, port, &words);
     user.set("QUEUE_ADDR", &server.address);
-    if until(TIMEOUT, || is_open(user, &server)) { Ok(server) } else { Err(server.log(user)) }
+    server
 }
 
 /// Whether the node leads, uses its newest log version, and has its archive, which it opens beside all else.

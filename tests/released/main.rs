@@ -1,28 +1,28 @@
-//! What worked with a release works with every later build: its programs, and its data.
+//! The data of every release opens in this build, and the programs of the last release keep working.
 //!
-//! Each folder here except `scripts` is a release: what it left on disk, and what it answered to calls and commands. The
-//! tests ask today's build the same and compare. A release is recorded once and never changed:
+//! Each folder here except `scripts` is a release: what it left on disk, and what it answered about that. The last release's
+//! folder also has its answers to calls and commands. The tests ask today's build the same and compare. A release is recorded
+//! once, and then the earlier one's `calls.jsonl`, `commands.jsonl`, `access.jsonl` and `jobs.ndjson` are deleted:
 //!
 //! ```sh
-//! RELEASE=log-version-2 cargo test --test released -- --ignored record
+//! RELEASE=log-version-9 cargo test --test released -- --ignored record
 //! ```
 //!
 //! `QUEUE` names its binary and `COMMIT` its commit, if they are not this build's own.
 //! When you add a route, a verb or something that is stored, add a line to `scripts`: the next release is asked it.
 //! The cluster key, access tokens and AWS keys in `closed.*` were made for these tests, and protect nothing.
-//! `client_still_compiles.rs` is a program that uses the crate.
 
 // These tests need the tools of GNU, and their recordings are of Linux.
 #![cfg(target_os = "linux")]
 #![expect(clippy::unwrap_used, reason = "whatever a test's own code cannot do fails the test")]
 
-mod client_still_compiles;
 mod clocks;
 mod compare;
 mod data;
 #[expect(dead_code, reason = "the tests of the command line use all of it")]
 #[path = "../cli/harness.rs"]
 mod harness;
+mod outdated;
 mod programs;
 mod readings;
 mod record;

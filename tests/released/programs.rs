@@ -1,10 +1,10 @@
-//! Programs: what a release answered to calls and commands, today's build answers to the same, in the same order.
+//! Programs: what the last release answered to calls and commands, today's build answers to the same, in the same order.
 
 use std::{fs, path::Path};
 
 use crate::{
     compare::BETWEEN_SERVERS,
-    data::is_open,
+    data::{is_open, with_settings},
     harness::{Server, TIMEOUT, User, until},
     release::Release,
     transcript::{Step, compare},
@@ -17,32 +17,19 @@ const ACCESS: &str = "read of-one-who-reads\nwork of-one-who-works\nadmin of-the
 
 #[test]
 fn calls_are_answered_as_in_the_last_release() {
-    assert_kept([Release::last()], &["calls", "access"]);
-}
-
-#[test]
-#[ignore = "slow"]
-fn calls_are_answered_as_in_older_releases() {
-    assert_kept(Release::older(), &["calls", "access"]);
+    assert_kept(&["calls", "access"]);
 }
 
 #[test]
 #[ignore = "slow"]
 fn commands_behave_as_in_the_last_release() {
-    assert_kept([Release::last()], &["commands"]);
+    assert_kept(&["commands"]);
 }
 
-#[test]
-#[ignore = "nightly"]
-fn commands_behave_as_in_older_releases() {
-    assert_kept(Release::older(), &["commands"]);
-}
-
-fn assert_kept(releases: impl IntoIterator<Item = Release>, parts: &[&str]) {
-    for release in releases {
-        for part in parts {
-            release.assert_kept(part, &differences(&release, part, built()));
-        }
+fn assert_kept(parts: &[&str]) {
+    let release = Release::last();
+    for part in parts {
+        release.assert_kept(part, &differences(&release, part, built()));
     }
 }
 
@@ -59,10 +46,8 @@ pub(crate) fn with_server<T>(
     queue: &Path,
     ask: impl FnOnce(&User, u16) -> T,
 ) -> T {
-    let mut user = User::of(queue);
-    for file in ["config.toml", "cluster.yaml", "jobs.ndjson"] {
-        fs::copy(release.path(file), user.path(file)).unwrap();
-    }
+    let mut user = with_settings(release, queue);
+    fs::copy(release.path("jobs.ndjson"), user.path("jobs.ndjson")).unwrap();
     if part == "access" {
         let (access, token) =
             (user.write("access", ACCESS), user.write("token", "of-the-one-operator"));

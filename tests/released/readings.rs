@@ -128,8 +128,6 @@ fn flags(page: &str) -> Value {
     for (name, text) in texts {
         let said = text.split('[').filter_map(|part| part.split_once(']')?.0.split_once(": "));
         let said = said.filter(|(_, value)| !value.trim().contains(' '));
-        // Releases up to 0.4 have some values in backticks.
-        let said = said.map(|(what, value)| (what, value.replace('`', "")));
         flags.extend(said.map(|(what, value)| (format!("{name} {what}"), value.into())));
         let values = text.split_once("Possible values:").map_or("", |(_, values)| values);
         let values = values.split(" - ").filter_map(|value| value.split_once(": "));

@@ -140,6 +140,9 @@ fn record_data(release: &Release, queue: &Path) {
     let mut user = User::of(queue);
     let server = data::open(&mut user, release, "stopped").unwrap();
     write(release, "usage", &ask(&user, server.port, part(&script, "usage"), &mut named));
+
+    let user = data::with_settings(release, queue);
+    write(release, "settings", &ask(&user, 0, part(&script, "settings"), &mut named));
 }
 
 /// Does the same with a closed cluster, and keeps its key and its access tokens beside the directory.

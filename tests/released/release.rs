@@ -29,7 +29,7 @@ impl Release {
     }
 
     /// Every release, the oldest first.
-    fn all() -> Vec<Self> {
+    pub(crate) fn all() -> Vec<Self> {
         let entries = fs::read_dir(here()).unwrap().map(|entry| entry.unwrap().path());
         let folders = entries.filter(|path| path.join(CORRECTED).is_file());
         let mut releases: Vec<_> = folders.map(Self).collect();
@@ -74,8 +74,8 @@ impl Release {
         assert!(
             broken.is_empty(),
             "this build breaks what worked with the release {release}:\n\n{}\n\n{PROMISE}\n\nIf the release was wrong and this build \
-             is right, copy the line into {list}, below `== {name}`, and write the reason below it, indented. An addition that \
-             breaks no program goes into {CHANGED} in the same folder.\n",
+             is right, copy the line into {list}, below `== {name}`, and write the reason below it, indented. A deliberate \
+             change goes into {CHANGED} in the same folder.\n",
             broken.join("\n"),
         );
         assert!(
@@ -90,10 +90,10 @@ impl Release {
 const SHOWN_MAX: usize = 12;
 
 const PROMISE: &str = "\
-docs/guarantees.md (\"Backward compatibility\") promises that users can upgrade without changing their programs or losing
-data. Leave what there is as it was, and add the new beside it:
-- a new field, route, verb, flag or metric, while the old one goes on working;
-- for stored data a new variant at the end, never a new field (src/queue/DESIGN.md).";
+docs/guarantees.md (\"Backward compatibility\") makes two promises:
+- The data of every release opens whole. Give stored data a new variant at the end, never a new field (src/queue/DESIGN.md).
+- A program that follows the last release's manual keeps working. Break it only where users gain, with a loud error and an
+  upgrade step in the changelog.";
 
 /// The folder of this test.
 pub(crate) fn here() -> PathBuf {
