@@ -34,7 +34,7 @@ for (const [name, { type = "commonjs", ...options }] of Object.entries(PROJECTS)
       mkdirSync(join(folder, "node_modules"));
       symlinkSync(root, join(folder, "node_modules/quorate"));
       writeFileSync(join(folder, "package.json"), JSON.stringify({ type }));
-      const files = ["released.ts", "typed.ts"];
+      const files = ["typed.ts"];
       for (const file of files) copyFileSync(new URL(file, import.meta.url), join(folder, file));
       if (type === "module") files.push(...writeManual(folder));
       const common = { target: "es2022", lib: ["es2022", "dom"], strict: true, exactOptionalPropertyTypes: true, types: [], noEmit: true };
