@@ -10,9 +10,6 @@ import (
 	"time"
 )
 
-// upgradeDelay is how long a job is released if the servers don't support workflows yet.
-const upgradeDelay = 30 * time.Second
-
 // A store reads and saves a run's outcomes, through outages and shortages.
 type store struct {
 	history atomic.Pointer[history]
@@ -78,15 +75,10 @@ func (r *run) load() error {
 		}
 		var h history
 		path := fmt.Sprintf("/work/saved/%s?token=%d&workflow=true", r.job.ID, r.job.Token)
-		err := r.repeat(request{method: http.MethodGet, path: path}, &h)
-		switch details := rejection(err).Details; {
-		case details["log_version"] != nil || details["field"] == "workflow":
-			reason := "steps need servers of 0.6 or later, with log version 8"
-			r.log().Warn("released the job, because " + reason)
-			return r.sendRelease(fields{"reason": reason, "delay_ms": millis(upgradeDelay), "unstarted": true})
-		case err != nil:
+		if err := r.repeat(request{method: http.MethodGet, path: path}, &h); err != nil {
 			return err
-		case h.Postpone != nil:
+		}
+		if h.Postpone != nil {
 			return r.sendRelease(fields{"reason": "the cluster has no space for its children yet", "delay_ms": h.Postpone, "unstarted": true})
 		}
 		h.readAt, r.checkpoint, r.checkpointNumber = time.Now(), h.Checkpoint, h.Number

@@ -607,12 +607,6 @@ def test_a_truncated_result_raises_with_its_limit(app, task, working):
         next(app.client.start_batch([large.job()]).results(20))
 
 
-def test_a_batch_names_the_release_that_it_requires(client, wire):
-    wire.refusals["children"] = 404, {"code": "not_found", "details": {"path": "/work/children"}}
-    with pytest.raises(quorate.NotFound, match=r"0\.6 or later"):
-        client.start_batch([])
-
-
 def test_result_in_a_job_warns_once(app, echo, task, caplog):
     @task
     def parent():

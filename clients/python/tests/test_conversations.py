@@ -61,11 +61,8 @@ def play():
 
 def do(client, does):
     does = dict(does)
-    if (call := does.pop("call")) == "add":
+    if does.pop("call") == "add":
         return client.add(does.pop("payload"), **does)
-    if call == "release":
-        [held] = client._client._handles({}, [{"work_id": does["id"], "token": does["token"]}], client._client._leases.get())
-        return quorate.Claimed(held).release(does["delay_ms"] / 1000, pause_share=does["pause_share_ms"] / 1000)
     [job] = client.claim(does["queue"])
     until = time.monotonic() + 10
     while job.lost is None and time.monotonic() < until:
@@ -105,8 +102,6 @@ def test_conversation(file, play):
     if path := script.get("all_have"):
         [same] = {place(body, path) for body in heard}
         assert same
-    if field := script.get("only_first_has"):
-        assert [field in body for body in heard] == [True] + [False] * (len(heard) - 1)
 
 
 def test_there_are_conversations():

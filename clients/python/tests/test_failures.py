@@ -102,11 +102,13 @@ def test_a_failure_is_final_if_the_queue_gives_up(own_server, caplog, settings, 
 
 @pytest.mark.parametrize("is_async", [False, True])
 def test_a_heartbeat_that_overtakes_a_failure_hides_nothing(server, caplog, monkeypatch, is_async):
-    app, failures, end = quorate.App(server.address), [], quorate.aio.AsyncClient._end
+    app, failures, call = quorate.App(server.address), [], quorate.aio.AsyncClient.call
     app.on_failure(lambda job, _: failures.append(job.id))
 
-    async def overtaken(client, path, body):
-        response = await end(client, path, body)
+    async def overtaken(client, method, path, *rest, **options):
+        response = await call(client, method, path, *rest, **options)
+        if path != "/work/fail":
+            return response
         job = quorate.current_job()
         getattr(job, "_claimed", job)._lose("lost", False)
         await client._io.sleep(0.01)  # A cancellation would arrive here.
@@ -118,7 +120,7 @@ def test_a_heartbeat_that_overtakes_a_failure_hides_nothing(server, caplog, monk
     async def asynchronous():
         await quorate.current_job().fail("no card", retry=False)
 
-    monkeypatch.setattr(quorate.aio.AsyncClient, "_end", overtaken)
+    monkeypatch.setattr(quorate.aio.AsyncClient, "call", overtaken)
     job = app.task(queue="overtaken")(asynchronous if is_async else blocking).add()
     with running(app.worker(queues=["overtaken"])):
         until(lambda: failures == [job.id])

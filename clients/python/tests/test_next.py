@@ -21,9 +21,9 @@ LONG = 0.03
 class Queue(ScriptedServer):
     """Gives its jobs to workers, and remembers what they asked for."""
 
-    def __init__(self, jobs, *, knows_next=True):
+    def __init__(self, jobs):
         super().__init__(Handler)
-        self.jobs, self.knows_next = deque(enumerate(jobs, 1)), knows_next
+        self.jobs = deque(enumerate(jobs, 1))
         #: The calls, without heartbeats.
         self.heard = []
         #: What each claim got, by its `request_id`.
@@ -58,9 +58,6 @@ class Queue(ScriptedServer):
             return 200, {"status": "released", "work_id": body["work_id"]}
         if path == "/work/complete_batch":
             return 200, {"items": [self.end(it)[1] for it in body["items"]]}
-        if "next" in body and not self.knows_next:
-            told = {"error": "`next` is not a field of this call", "code": "invalid_argument", "details": {"field": "next"}}
-            return 400, told
         return self.end(body)
 
     def end(self, body):
@@ -98,7 +95,7 @@ def serve(monkeypatch):
     # Otherwise a stall makes the heartbeat process requeue a job or repeat a claim, and the tests count the calls.
     monkeypatch.setattr(sys.modules["quorate.worker"], "_START_TIMEOUT", 60)
     with ExitStack() as servers:
-        yield lambda jobs, **options: servers.enter_context(Queue(jobs, **options))
+        yield lambda jobs: servers.enter_context(Queue(jobs))
 
 
 def sleep(job):
@@ -134,15 +131,14 @@ def test_a_job_takes_one_call(serve, function):
 
 
 # Situation: a plain loop does jobs, and then breaks. Claim: it makes one call for each but the last, which is requeued.
-@pytest.mark.parametrize("knows_next", [True, False])
-def test_a_loop_takes_one_call_a_job(serve, knows_next):
-    server = serve(range(4), knows_next=knows_next)
+def test_a_loop_takes_one_call_a_job(serve):
+    server = serve(range(4))
     for job in quorate.Client(server.address).jobs("mail", lease=30):
         if job.payload == 3:
             break
-    until(lambda: len(server.ends) == (4 if knows_next else 5))
-    assert ["next" in end for end in server.ends] == ([True] * 3 + [False] if knows_next else [True] + [False] * 4)
-    assert len(server.calls("/work/claim_batch")) == (1 if knows_next else 4)
+    until(lambda: len(server.ends) == 4)
+    assert ["next" in end for end in server.ends] == [True] * 3 + [False]
+    assert len(server.calls("/work/claim_batch")) == 1
 
 
 def test_an_end_that_is_repeated_claims_the_same_job(serve):
@@ -166,20 +162,6 @@ def test_an_error_does_not_keep_the_worker(serve, answer):
         until(lambda: len(server.calls("/work/claim_batch")) == 3)
     assert "next" not in server.calls("/work/complete_batch")[0]["items"][0]
     assert [end["work_id"] for end in server.ends if "next" in end][-2:] == ["job-2", "job-3"]
-
-
-# Situation: the server is of an earlier release. Claim: one call is refused and repeated at once without the claim, and all
-# others have none, until the server may have been replaced.
-def test_an_earlier_server_gets_separate_calls(serve, monkeypatch):
-    server = serve(range(10), knows_next=False)
-    with running(made(sleep, server)):
-        until(lambda: len(server.ends) == 11)
-        assert [end["work_id"] for end in server.ends if "next" in end] == ["job-1"]
-        assert sorted(end["token"] for end in server.ends if "next" not in end) == list(range(1, 11))
-    monkeypatch.setattr(quorate.aio, "_UNSUPPORTED_RETRY_DELAY", LONG * 2)
-    server = serve(range(10), knows_next=False)
-    with running(made(sleep, server)):
-        until(lambda: len([end for end in server.ends if "next" in end]) >= 2)
 
 
 def test_a_worker_that_stops_claims_nothing(serve):

@@ -5,7 +5,6 @@ from datetime import timedelta
 
 import pytest
 from servers import until
-from test_next import made, serve, sleep  # noqa: F401
 from test_queue import running
 
 import quorate
@@ -71,26 +70,3 @@ def test_a_pause_of_zero_is_none(client):
     client.claim("pause-zero")[0].release(pause_share=0)
     assert [job.id for job in client.claim("pause-zero")] == [added.id]
     client.cancel(added.id)
-
-
-@pytest.mark.parametrize(
-    "refusal",
-    [
-        (400, {"error": "no such field", "code": "invalid_argument", "details": {"field": "pause_share_ms"}}),
-        (409, {"error": "requires version 6", "code": "wrong_state", "details": {"log_version": 5}}),
-    ],
-    ids=["older server", "older log"],
-)
-def test_an_older_cluster_gets_the_end_without_the_pause(serve, caplog, refusal):  # noqa: F811
-    server = serve(range(3))
-    server.refuse = lambda end: refusal if "pause_share_ms" in end else None
-
-    def work(job):
-        sleep(job)  # So none is prefetched.
-        raise quorate.Retry("429", after=1, pause_share=60)
-
-    with running(made(work, server)):
-        until(lambda: len(server.ends) == 6)
-    assert [end.pop("pause_share_ms") for end in server.ends[::2]] == [60_000] * 3
-    assert server.ends[::2] == server.ends[1::2]
-    assert caplog.text.count("`pause_share` is ignored") == 1

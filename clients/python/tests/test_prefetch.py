@@ -168,7 +168,6 @@ def test_a_tasks_limit_holds_in_a_process_that_may_not_read_jobs(server, client,
         await asyncio.sleep(60)
 
     job, worker = client.add(queue=queue, type="hang", max_attempts=1), app.worker()
-    worker._is_replaced = True  # As with `--processes`.
     with running(worker):
         assert "`run_max` of its task" in job.wait(50).error
     assert ") exceeded its run_max" in caplog.text

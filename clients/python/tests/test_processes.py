@@ -185,10 +185,8 @@ def test_ctrl_c_lets_jobs_finish_and_a_second_one_does_not(start, program, tmp_p
 
 #: By this clock, signals come 50 ms apart, however long a process stalls between them.
 TWO_SIGNALS = """
-import types
-
 signals = []
-quorate._signals.time = types.SimpleNamespace(monotonic=lambda: signals.append(1) or 0.05 * len(signals))
+quorate._signals.monotonic = lambda: signals.append(1) or 0.05 * len(signals)
 
 @app.task
 def outlast_two_signals() -> None:

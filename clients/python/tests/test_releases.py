@@ -23,21 +23,6 @@ def prefetch(monkeypatch):
     monkeypatch.setattr(WORKER._WorkerRun, "_free_capacity", lambda run: 10 - len(run._ready) - len(run._under_way))
 
 
-def refuse_new_fields(server):
-    """Have a scripted server respond as release 0.4 does. Returns the releases that it accepts."""
-    answer, accepted = server.answer, []
-
-    def as_before(path, body):
-        for field in {"reason", "unstarted"} & body.keys():
-            return 400, {"error": "no such field", "code": "invalid_argument", "details": {"field": field}}
-        if path == "/work/release":
-            accepted.append(body)
-        return answer(path, body)
-
-    server.answer = as_before
-    return accepted
-
-
 def test_only_an_unstarted_release_refunds_the_rate(server, client):
     client.call("PUT", "/queues/refund", {"share_rate": 1, "share_rate_period_ms": 3_600_000})
     added = client.add(queue="refund", share="a")
@@ -99,21 +84,6 @@ def test_a_pause_requeues_only_the_prefetched_jobs_of_its_share(server, client):
     assert begun.count("busy") == 1
     assert [it.reason for job in busy for it in client.get(job.id).attempts] == ["429"] + ["a share was paused"] * 3
     client.cancel_all(queue="one-share")
-
-
-def test_an_older_server_gets_releases_without_the_new_fields(serve):  # noqa: F811
-    accepted = refuse_new_fields(server := serve(range(3)))
-    with quorate.Client(server.address) as client:
-        direct, later = client.claim(most=2)
-        direct.release(1, pause_share=2, reason="429", unstarted=True)
-        later._claimed._release_later("stopping")
-        until(lambda: len(accepted) == 2)
-    asyncio.run(quorate.AsyncClient(server.address)._release_claim({"request_id": "interrupted", "max": 1}))
-    assert accepted == [
-        {"work_id": "job-1", "token": 1, "delay_ms": 1000, "pause_share_ms": 2000},
-        {"work_id": "job-2", "token": 2},
-        {"work_id": "job-3", "token": 3},
-    ]
 
 
 def test_calls_and_heartbeats_name_the_version_of_the_package(serve, monkeypatch):  # noqa: F811

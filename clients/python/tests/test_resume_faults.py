@@ -51,18 +51,6 @@ def test_only_jobs_with_steps_read_and_each_step_is_one_request(app, task, wire)
     assert (wire.verbs.count("saved"), wire.verbs.count("save")) == (1, 3)
 
 
-def test_an_old_log_version_fails_before_any_step(job, wire):
-    wire.refusals["saved"] = 409, {"code": "wrong_state", "details": {"log_version": 7}}
-    with pytest.raises(quorate.WrongState):
-        job.step("a", pytest.fail)
-
-
-def test_the_error_for_an_old_server_names_the_required_release(job, wire):
-    wire.refusals["saved"] = 404, {"code": "not_found", "details": {"path": "/work/saved/a"}}
-    with pytest.raises(quorate.NotFound, match=r"0\.5 or later, with log version 7"):
-        job.step("a", pytest.fail)
-
-
 def test_a_save_that_is_retried_for_long_warns_once(job, wire, caplog, monkeypatch):
     monkeypatch.setattr("quorate._fenced_calls._WARNING_DELAY", 0)
     wire.refusals["save"] = 503, {"code": "no_leader", "retryable": True}

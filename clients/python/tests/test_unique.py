@@ -6,7 +6,6 @@ import json
 from pathlib import Path
 
 import pytest
-from servers import AUTHORITY, ScriptedHandler, ScriptedServer
 
 import quorate
 from quorate._task_schedules import set_schedules
@@ -105,23 +104,3 @@ def test_inline_mode_runs_every_add():
     with app.inline():
         assert note.add().id != note.add().id
     assert calls == [1, 2, 1]
-
-
-class OlderLog(ScriptedHandler):
-    """Refuses a whole batch if one of its jobs has a key."""
-
-    def answer(self, body):
-        items = json.loads(body)["items"]
-        if any("unique" in it for it in items):
-            return self.say(409, {"error": "requires version 6", "code": "wrong_state", "details": {"log_version": 5}})
-        return self.say(200, {"items": [{"work_id": it["work_id"]} for it in items]})
-
-
-def test_a_refused_key_fails_no_other_add_of_its_request():
-    async def add(address):
-        async with quorate.AsyncClient(address, access_token=AUTHORITY.token) as client:
-            return await asyncio.gather(client.add(), client.add(unique="a"), client.add(), return_exceptions=True)
-
-    with ScriptedServer(OlderLog) as server:
-        kinds = [type(it) for it in asyncio.run(add(server.address))]
-    assert kinds == [quorate.AsyncAdded, quorate.WrongState, quorate.AsyncAdded]

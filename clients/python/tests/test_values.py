@@ -227,7 +227,7 @@ def test_values_that_equal_nothing_else_arrive():
     assert carry(datetime, twice)[0].timestamp() == twice.timestamp()
 
 
-@pytest.mark.parametrize("sent", [{"dry_run": True}, {"dryRun": True}], ids=["as 0.3 added it", "by its alias"])
+@pytest.mark.parametrize("sent", [{"dry_run": True}, {"dryRun": True}], ids=["by its name", "by its alias"])
 def test_a_field_is_read_by_name_or_alias(sent):
     app = quorate.App()
 

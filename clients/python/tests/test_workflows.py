@@ -336,25 +336,6 @@ def test_a_shortage_keeps_the_job_in_its_slot_and_its_outcomes_in_order(app, cli
     ]
 
 
-@pytest.mark.parametrize(
-    ("status", "code", "details"),
-    [
-        (400, "invalid_argument", {"field": "workflow"}),
-        (409, "wrong_state", {"log_version": 8}),
-        (404, "not_found", {"path": "/"}),
-    ],
-)
-def test_a_workflow_waits_for_the_upgrade(app, client, workflow, wire, caplog, status, code, details):
-    @workflow
-    def work():
-        pytest.fail("it started")
-
-    wire.refusals["saved"], added = (status, {"code": code, "details": details}), work.add()
-    with running(app.worker()):
-        until(lambda: client.get(added.id).state == "scheduled")
-    assert (client.get(added.id).attempt, ["log version 8" in it for it in caplog.messages]) == (0, [True])
-
-
 @pytest.mark.parametrize("body", [lambda job, it: job.step(it, int), lambda job, it: job.sleep(it, 1), lambda _, it: it])
 def test_inline_finds_a_workflow_that_is_not_deterministic(app, workflow, body):
     @workflow

@@ -8,7 +8,7 @@ import { ChildReader } from "./children.js";
 import { currentJob, type Claimed } from "./claimed.js";
 import { checkSettings, Client, CLIENT_OPTIONS, inlining, type ClientOptions } from "./client.js";
 import { requeueUnread, readWhole, referencesIn, refuseReferences } from "./dependencies.js";
-import { ApiError, Refuse } from "./errors.js";
+import { Refuse } from "./errors.js";
 import { asRunPromise, checkAddArguments, checkFirstParameter, redirectMethods } from "./foreign-members.js";
 import { InlineClient, type InlineOptions } from "./inline.js";
 import { JOB_FIELDS, type Job, type JobOptions } from "./jobs.js";
@@ -182,11 +182,7 @@ export class App {
     const add: Task<Input, Output>["add"] = async (input, more, extra?: unknown) => {
       checkAddArguments(more, extra, ADD_USAGE, onWarning);
       const [{ payload, ...how }, { client }] = [job(input, more), this];
-      const { id, isDuplicate } = await client.add(payload, how).catch((error: unknown) => {
-        // Release 0.3 may have added the same job without this tag.
-        if (!(error instanceof ApiError && error.code === "id_conflict" && how.tags?.[NO_INPUT] !== undefined)) throw error;
-        return client.add(payload, { ...how, tags: Object.fromEntries(Object.entries(how.tags).filter(([key]) => key !== NO_INPUT)) });
-      });
+      const { id, isDuplicate } = await client.add(payload, how);
       return new AddedTask<Output>(client, id, isDuplicate);
     };
     const addInTransaction: Task<Input, Output>["addInTransaction"] = async (database, input, more, extra?: unknown) => {

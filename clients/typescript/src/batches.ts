@@ -2,7 +2,7 @@
 
 import { platform } from "#platform";
 
-import { ApiError, needsNewerLog, OutcomeUnknown } from "./errors.js";
+import { ApiError, OutcomeUnknown } from "./errors.js";
 import { now } from "./stopwatch.js";
 
 /** What a server says of a request that it cannot take for one of its items. */
@@ -107,7 +107,7 @@ export class Batcher<Result> {
         else resolve(result);
       });
     } catch (error) {
-      if (batch.length > 1 && error instanceof ApiError && (ITEM_ERROR_CODES.includes(error.code) || needsNewerLog(error))) {
+      if (batch.length > 1 && error instanceof ApiError && ITEM_ERROR_CODES.includes(error.code)) {
         // One of them spoils the request for all. Halves find it, and the others get through.
         await this.#flush(batch.splice(0, batch.length / 2));
         await this.#flush(batch);

@@ -5,7 +5,7 @@ import { platform } from "#platform";
 import type { ChildJob } from "./child-items.js";
 import type { Children } from "./children.js";
 import type { NextClaimOptions } from "./claims.js";
-import { ApiError, lacksWorkflows, needsNewerLog, QuorateError, Refuse, Retry, Suspended, WORKFLOWS_NEED, type PauseOptions } from "./errors.js";
+import { ApiError, QuorateError, Refuse, Retry, Suspended, type PauseOptions } from "./errors.js";
 import { failureOf, type Failure } from "./failures.js";
 import { rethrowWithOptionNames } from "./field-names.js";
 import { redirectProperties } from "./foreign-members.js";
@@ -32,12 +32,7 @@ import { Workflow, type ReplayCheck } from "./workflow.js";
 
 /** How long the end of a job waits for the heartbeater to report its last progress, ms. */
 const PROGRESS_ACK_TIMEOUT = 30_000;
-/** How long a workflow's job is released if its cluster is too old, ms. */
-const UPGRADE_DELAY = 30_000;
 const POSTPONED = "the cluster is short of space, and earlier jobs of this type wait for their children";
-
-/** The clients that have warned that their cluster can't pause shares. */
-const warned = new WeakSet<ClaimingClient>();
 
 /** What a job needs of the client that holds it. */
 export interface ClaimingClient extends TracedClient {
@@ -94,7 +89,7 @@ export class Claimed {
   readonly id: string;
   /** What it was added with. */
   readonly payload: Json;
-  /** Its share (tenant key). `undefined` if it has none, or until all servers have release 0.5. */
+  /** Its share (tenant key). `undefined` if it has none. */
   readonly share: string | undefined;
   /** Which attempt this is, from 1. */
   readonly attempt: number;
@@ -214,13 +209,7 @@ export class Claimed {
   async runWorkflow<Result>(work: () => Result | Promise<Result>, isStrict = false): Promise<Result> {
     const host = this.#stepHost();
     const store = new StepStore(host, true);
-    const history = await store.load().catch(async (error: unknown) => {
-      if (!lacksWorkflows(error)) throw error;
-      host.warn(`is released for ${UPGRADE_DELAY / 1000} s: ${WORKFLOWS_NEED}`);
-      await this.#suspendBy(() => this.release(UPGRADE_DELAY, { reason: WORKFLOWS_NEED, unstarted: true }), () => true);
-      host.checkHeld();
-      throw error;
-    });
+    const history = await store.load();
     if (history.postponeMs !== undefined) await store.release(POSTPONED, now() + history.postponeMs, undefined, true);
     this.#steps = this.#workflow = new Workflow(host, store, history, isStrict, this.#client.replayCheckOf?.(this.id));
     return this.#workflow.run(work);
@@ -293,8 +282,7 @@ export class Claimed {
 
   /**
    * Ends the job, and claims the worker's next job with the same request. Returns a list of one job, or an empty list. Throws the
-   * errors of `complete` and `fail`, which can be called then, and an `ApiError` for the field `next` if the server is of release
-   * 0.2 or older. For `Worker`.
+   * errors of `complete` and `fail`, which can be called then. For `Worker`.
    */
   async endAndClaim(end: JobOutcome, next: NextClaimOptions): Promise<Claimed[]> {
     const [path, { body, noting }]: [string, EndRequest] = "error" in end
@@ -546,32 +534,17 @@ export class Claimed {
 
   #noteFailure({ error, thrown, retry }: Failure, response: unknown): void {
     const { status, last_attempt: wasLast } = response as { status?: string; last_attempt?: boolean };
-    // A job that moves to a dead-letter queue has the status `retrying`, and older servers don't send `last_attempt`.
+    // A job that moves to a dead-letter queue has the status `retrying`, and `last_attempt` is absent if the server's read fails.
     const isFinal = status === "failed" || wasLast === true || retry === false || this.isLastAttempt;
     if (isFinal) this.onFinalFailure?.(this, thrown ?? new Error(error));
   }
 
   /** Fails or releases the job. */
   async #call(path: string, body: Record<string, unknown>): Promise<unknown> {
-    const call = this.#send(path, body);
+    const request = this.#client.call("POST", path, { work_id: this.id, token: this.token, ...body });
+    const call = this.#endBy(request).catch(rethrowWithOptionNames);
     if (body["pause_share_ms"] !== undefined) this.onPause?.(call);
     return call;
-  }
-
-  /** Repeats the call without the fields that an older cluster refuses. */
-  async #send(path: string, body: Record<string, unknown>): Promise<unknown> {
-    try {
-      return await this.#endBy(this.#client.call("POST", path, { work_id: this.id, token: this.token, ...body }));
-    } catch (error) {
-      const field = error instanceof ApiError && error.details["field"];
-      if ((field === "reason" || field === "unstarted") && body[field] !== undefined) {
-        return this.#send(path, { ...body, reason: undefined, unstarted: undefined });
-      }
-      if (body["pause_share_ms"] === undefined || !refusesPause(error)) return rethrowWithOptionNames(error);
-      if (!warned.has(this.#client)) this.#client.warn(`\`pauseShareMs\` is ignored until all servers are upgraded: ${error.message}`);
-      warned.add(this.#client);
-      return this.#send(path, { ...body, pause_share_ms: undefined });
-    }
   }
 
   /** Awaits a call that ends the job. A heartbeat can overtake its response, so a loss counts only if the call fails. */
@@ -608,9 +581,3 @@ redirectProperties(Claimed.prototype, "job", {
   moveToWaitingChildren: "`job.gather(name, jobs)` in a workflow",
   retry: "`throw new Retry(reason, afterMs)`",
 });
-
-/** Whether the server is of release 0.3 or older, or its cluster still has the log version of such a release. */
-function refusesPause(error: unknown): error is ApiError {
-  if (!(error instanceof ApiError)) return false;
-  return needsNewerLog(error) || (error.code === "invalid_argument" && error.details["field"] === "pause_share_ms");
-}

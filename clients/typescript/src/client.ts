@@ -10,7 +10,7 @@ import type { ChildJob } from "./child-items.js";
 import { Claimed, currentJob } from "./claimed.js";
 import { asClaim, type ClaimOptions, type NextClaimOptions } from "./claims.js";
 import { readOmitted } from "./dependencies.js";
-import { ApiError, lacksWorkflows, WORKFLOWS_NEED, type ErrorBody } from "./errors.js";
+import { ApiError, type ErrorBody } from "./errors.js";
 import { rethrowWithOptionNames, withOptionNames } from "./field-names.js";
 import { asQuery, asWhere, errorGroupOf, type ErrorGroup, type JobFilter } from "./filters.js";
 import { checkAddArguments, redirectProperties } from "./foreign-members.js";
@@ -326,9 +326,7 @@ export class Client {
   async send(id: string, topic: string, value?: unknown, options: { key?: string | undefined } = {}): Promise<boolean> {
     const body = { work_id: id, topic, value: checkedJson("value", value ?? null), key: options.key ?? newId() };
     toApiFields(options, { key: "key" }, "send");
-    const { duplicate } = await this.#call("POST", "/work/send", body).catch((error: unknown) => {
-      throw lacksWorkflows(error) ? new ApiError({ code: error.code, details: error.details, error: WORKFLOWS_NEED }) : error;
-    });
+    const { duplicate } = await this.#call("POST", "/work/send", body);
     // A generated key is known only if this call was repeated.
     return duplicate !== true || body.key !== options.key;
   }
@@ -517,8 +515,7 @@ export class Client {
 
   /**
    * Makes a call that ends a job, and claims the worker's next job with it. Returns a list of one job, or an empty list. Throws
-   * the errors of the call without a claim, and an `ApiError` for the field `next` if the server is of release 0.2 or older. For
-   * `Claimed`.
+   * the errors of the call without a claim. For `Claimed`.
    */
   async endAndClaim(
     path: string, body: string, { mustBegin = false, ...options }: NextClaimOptions, onResponse?: (response: unknown) => void,

@@ -48,20 +48,6 @@ export class ApiError extends QuorateError {
   }
 }
 
-/** Whether a call was refused because the cluster hasn't switched to the log version that it requires. */
-export function needsNewerLog({ code, details }: ApiError): boolean {
-  return code === "wrong_state" && "log_version" in details;
-}
-
-/** Whether a workflow's call was refused because the server or its cluster is too old. */
-export function lacksWorkflows(error: unknown): error is ApiError {
-  if (!(error instanceof ApiError)) return false;
-  return needsNewerLog(error) || error.details["field"] === "workflow" || (error.code === "not_found" && "path" in error.details);
-}
-
-/** The message for that refusal. */
-export const WORKFLOWS_NEED = "workflows and messages need servers of 0.6 or later, with log version 8";
-
 /** Whether a call was refused because the servers are short of memory or disk. */
 export function isShortage({ code }: ApiError): boolean {
   return code === "memory_full" || code === "disk_full";

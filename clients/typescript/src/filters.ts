@@ -38,7 +38,7 @@ export interface ErrorGroup {
   error: string;
   /** How many jobs have it. */
   count: number;
-  /** How many of them each queue has: the 20 queues with the most. Empty with older servers. */
+  /** How many of them each queue has: the 20 queues with the most. */
   queues: Record<string, number>;
   /** When the first of them ended, and the last. */
   firstAt: Date;
@@ -98,5 +98,5 @@ export function asQuery(filter: JobFilter): string {
 /** Reads a group of errors of the HTTP API. */
 export function errorGroupOf({ first_at_ms, last_at_ms, work_id, ...rest }: Record<string, unknown>): ErrorGroup {
   const [firstAt, lastAt] = [new Date(first_at_ms as number), new Date(last_at_ms as number)];
-  return { queues: {}, ...rest, firstAt, lastAt, jobId: work_id } as ErrorGroup;
+  return { ...rest, firstAt, lastAt, jobId: work_id } as ErrorGroup;
 }

@@ -27,9 +27,9 @@ const RENEWAL_WINDOW = 300;
  */
 const LONG_POLL_BACKOFF_MIN = 100;
 const LONG_POLL_BACKOFF_MAX = 400;
-/** How long no long poll is sent after a server refused to wait, ms: it is of release 0.2 or older. */
-const UNSUPPORTED_RETRY_DELAY = 60_000;
-/** A job that is lost at most this long before the known end of its lease, ms, has reached its time limit. */
+/** The pause after a server has refused a long poll, ms. Ordinary heartbeats extend the leases meanwhile. */
+const REFUSED_POLL_DELAY = 60_000;
+/** A job that is lost at most this long before its time limit, ms, has reached that limit. */
 const LIMIT_SLACK = 250;
 /** The longest pause between two checks of a function whose job is lost, ms. */
 const POLL_INTERVAL = 1000;
@@ -52,9 +52,7 @@ export interface Lease {
   leaseMs: number;
   heldAt: number;
   endsAt: number;
-  /** Its time limit, if the claim has named one. Servers before 0.6 don't. */
-  runMaxMs: number | undefined;
-  /** When its time limit may end it: a heartbeat extends a lease only up to the limit. */
+  /** When it reaches its time limit; `Infinity` if it has none. */
   limitAt: number;
   /** Its run state, if a worker has claimed it. */
   runState: RunStateSlot | undefined;
@@ -68,7 +66,6 @@ export interface Lease {
 interface LeaseStatus {
   token: number;
   status: string;
-  lease_expires_in_ms?: number;
 }
 
 /** A server's response to a heartbeat. */
@@ -113,12 +110,12 @@ export class Heartbeater {
     this.#sendRequest = sendRequest;
     this.#callbacks = callbacks;
     this.#requeuer = new Requeuer({
-      post: (path, body) => this.#call("POST", path, body, [200, 400, 404, 409]),
+      post: (path, body) => this.#call(path, body, [200, 400, 404, 409]),
       blockedMs: callbacks.blockedMs ?? (() => 0),
       onRequeued: (token) => { this.#lose({ token, status: "released" }); },
     });
     this.#output = new OutputSender({
-      post: (body) => this.#call("POST", "/work/logs", body, [200, 400, 403, 404, 409, 413]),
+      post: (body) => this.#call("/work/logs", body, [200, 400, 403, 404, 409, 413]),
       isHeld: (token) => this.#leases.has(token),
       mask: (text) => masked(text, settings.access.accessToken),
     });
@@ -147,10 +144,10 @@ export class Heartbeater {
     const now = performance.now();
     if (expectJobs !== undefined) this.#expect(expectJobs);
     const mayBeLost = now - this.#watchedAt < RENEWAL_WINDOW;
-    for (const [id, token, leaseMs, index = 0, runMaxMs] of command.hold ?? []) {
+    for (const [id, token, leaseMs, index = 0, runMaxMs = Infinity] of command.hold ?? []) {
       const [runState, endsAt] = [runStates && { runStates, index }, now + leaseMs];
       const checkAt = Math.max(now + LONG_POLL_AFTER, mayBeLost ? 0 : this.#earlyBeatFrom(leaseMs));
-      this.#leases.set(token, { id, token, leaseMs, runMaxMs, heldAt: now, endsAt, limitAt: endsAt, runState, notBefore: 0, checkAt });
+      this.#leases.set(token, { id, token, leaseMs, heldAt: now, endsAt, limitAt: now + runMaxMs, runState, notBefore: 0, checkAt });
       if (runState !== undefined) this.#requeuer.add(id, token, runState);
     }
     for (const token of command.drop ?? []) {
@@ -265,7 +262,7 @@ export class Heartbeater {
     const hasNews = this.#leases.size < count;
     const isHasty = response === undefined || (performance.now() - now < LONG_POLL_BACKOFF_MIN && !(hasNews && this.#expectsJobs));
     this.#watchPause = isHasty ? Math.min(Math.max(this.#watchPause * 2, LONG_POLL_BACKOFF_MIN), LONG_POLL_BACKOFF_MAX) : 0;
-    this.#watchFrom = performance.now() + (response?.refused === undefined ? this.#watchPause : UNSUPPORTED_RETRY_DELAY);
+    this.#watchFrom = performance.now() + (response?.refused === undefined ? this.#watchPause : REFUSED_POLL_DELAY);
     this.#isWatching = false;
     this.#plan();
   }
@@ -275,10 +272,8 @@ export class Heartbeater {
     leases.forEach((lease, index) => {
       const leaseStatus = response?.items[index];
       if (leaseStatus?.status === "extended") {
-        const { lease_expires_in_ms: leftMs = Infinity } = leaseStatus;
         lease.checkAt = Infinity;
         lease.endsAt = askedAt + lease.leaseMs;
-        lease.limitAt = leftMs < lease.leaseMs ? askedAt + leftMs : Infinity;
       } else if (leaseStatus !== undefined) this.#lose(leaseStatus);
       else if (lease.endsAt <= performance.now()) this.#lose({ token: lease.token, status: "expired" });
     });
@@ -290,55 +285,40 @@ export class Heartbeater {
     if (lease === undefined) return;
     this.#leases.delete(token);
     this.#callbacks.onLost({ token, why });
-    // A lease that was never extended may have been as short as the limit, and may end before a server has responded.
+    if (lease.runState === undefined || lease.limitAt === Infinity) return;
     const hasEnded = why === "lost" || why === "expired";
-    const isAtLimit = lease.limitAt === lease.endsAt ? hasEnded : performance.now() >= lease.limitAt - LIMIT_SLACK;
-    if (lease.runState !== undefined && (hasEnded || isAtLimit)) {
-      void this.#markOverdue(lease, lease.runState, isAtLimit ? lease.limitAt : Infinity);
-    }
+    const isAtLimit = performance.now() >= lease.limitAt - LIMIT_SLACK;
+    if (hasEnded || isAtLimit) void this.#markOverdue(lease, lease.runState);
   }
 
-  /** Marks the function of a lost job once it has run for the job's time limit. Jobs without a limit get lost, too. */
-  async #markOverdue(lease: Lease, runState: RunStateSlot, guess: number): Promise<void> {
-    let known: number | "forbidden" | undefined;
+  /** Marks the function of a lost job once it has run for the job's time limit. */
+  async #markOverdue(lease: Lease, runState: RunStateSlot): Promise<void> {
     while (isRunning(runState) && !this.#closing.signal.aborted) {
-      known ??= await this.#limitOf(lease);
-      const limitAt = known === "forbidden" ? guess : known;
-      if (limitAt === Infinity) return;
-      const leftMs = limitAt === undefined ? POLL_INTERVAL : limitAt - performance.now();
+      const leftMs = lease.limitAt - performance.now();
       if (leftMs > 0) await new Promise((resolve) => setTimeout(resolve, Math.min(leftMs, POLL_INTERVAL)));
-      else if (!replace(runState, RunState.TakenStrictly, RunState.Overdue)) replace(runState, RunState.Taken, RunState.Overdue);
-      // A guess may free the job's slot, but must not end the process.
-      else if (known !== "forbidden") this.#callbacks.onOverdue?.(lease);
+      else if (replace(runState, RunState.TakenStrictly, RunState.Overdue)) this.#callbacks.onOverdue?.(lease);
+      else replace(runState, RunState.Taken, RunState.Overdue);
     }
-  }
-
-  /** When a job reaches its time limit: `forbidden` if this worker may not read jobs, and `undefined` when no server responds. */
-  async #limitOf({ id, heldAt, runMaxMs }: Lease): Promise<number | "forbidden" | undefined> {
-    if (runMaxMs !== undefined) return heldAt + runMaxMs;
-    const response = await this.#call("GET", `/work/get/${encodeURIComponent(id)}`, "", [200, 403, 404]);
-    if (response === undefined) return undefined;
-    return response.status === 403 ? "forbidden" : heldAt + ((JSON.parse(response.body) as { run_max_ms?: number }).run_max_ms ?? Infinity);
   }
 
   /** Extends leases; `undefined` when no server responds. */
   async #heartbeat(leases: (attempt: number) => Lease[], waitsMs?: number): Promise<HeartbeatResponse | undefined> {
     const itemOf = ({ id, token, progress }: Lease): object => ({ work_id: id, token, ...(progress && waitsMs === undefined && { progress: progress.value }) });
     const body = (attempt: number): string => JSON.stringify({ node_id: this.#settings.nodeId, items: leases(attempt).map(itemOf), wait_ms: waitsMs });
-    const response = await this.#call("POST", "/work/heartbeat", body, [200, 400, 413], waitsMs);
+    const response = await this.#call("/work/heartbeat", body, [200, 400, 413], waitsMs);
     return response && (response.status === 200 ? { items: [], ...(JSON.parse(response.body) as object) } : { items: [], refused: fieldOf(response) });
   }
 
   /** Asks each server once, until one responds with JSON and one of these statuses; `undefined` when none does. */
   async #call(
-    method: string, path: string, body: string | ((attempt: number) => string), statuses: number[], waitsMs = 0,
+    path: string, body: string | ((attempt: number) => string), statuses: number[], waitsMs = 0,
   ): Promise<HttpResponse | undefined> {
     const { servers, access } = this.#settings;
     for (const [attempt, server] of [...servers].entries()) {
       try {
         const signal = AbortSignal.any([this.#closing.signal, AbortSignal.timeout(RESPONSE_TIMEOUT + waitsMs)]);
         const text = typeof body === "string" ? body : body(attempt);
-        const response = await this.#sendRequest(server + path, method, text, access, signal, waitsMs > 0 ? this.#onPollSent : undefined);
+        const response = await this.#sendRequest(server + path, "POST", text, access, signal, waitsMs > 0 ? this.#onPollSent : undefined);
         if (statuses.includes(response.status) && JSON.parse(response.body)) return response;
       } catch {
         // The next one is tried.

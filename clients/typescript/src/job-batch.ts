@@ -5,7 +5,7 @@ import { platform } from "#platform";
 import { Added, type JobWaiter, type WaitOptions } from "./added.js";
 import { ChildItems, type PageResponse } from "./child-items.js";
 import { ChildReader, type Children } from "./children.js";
-import { ApiError, isFull, JobEnded, lacksWorkflows, QuorateError } from "./errors.js";
+import { ApiError, isFull, JobEnded, QuorateError } from "./errors.js";
 import { newId } from "./ids.js";
 import type { ChildCounts, ChildOutcome, ChildState, Json, NewJob } from "./jobs.js";
 import { pathSegment, toApiFields } from "./options.js";
@@ -36,7 +36,7 @@ export class Batch<Result = Json> extends Added<ChildCounts> implements Children
   constructor(client: BatchClient, id: string) {
     super(client, id, false);
     const path = `/work/children/${pathSegment("batch id", id)}`;
-    this.#children = new ChildReader(id, (query) => client.call("GET", `${path}?${query.toString()}`).catch(rethrowIfTooOld));
+    this.#children = new ChildReader(id, (query) => client.call("GET", `${path}?${query.toString()}`));
   }
 
   /** How many of its jobs are in each state now. */
@@ -76,7 +76,7 @@ export async function startBatch<Result>(client: BatchClient, jobs: Iterable<New
   let [added, lastProgress] = [0, ""];
   for (;;) {
     try {
-      ({ added } = (await items.send(added, post).catch(rethrowIfTooOld)) as PageResponse);
+      ({ added } = (await items.send(added, post)) as PageResponse);
       if (added >= items.total) return batch;
     } catch (error) {
       if (!(error instanceof QuorateError) || (error instanceof ApiError && !error.retryable)) throw error;
@@ -94,9 +94,4 @@ export async function startBatch<Result>(client: BatchClient, jobs: Iterable<New
       throw error;
     }
   }
-}
-
-function rethrowIfTooOld(error: unknown): never {
-  if (!lacksWorkflows(error)) throw error;
-  throw new ApiError({ code: error.code, details: error.details, error: "batches need servers of 0.6 or later, with log version 8" });
 }

@@ -84,7 +84,7 @@ const ADVICE: Record<string, string> = {
 /** The options of a call, with their types. Values of type `any` are checked where they are used. */
 export type OptionTypes<Options = Record<string, unknown>> = Record<keyof Options, "boolean" | "function" | "any">;
 
-/** Throws for a misspelled option, or another library's name for one. Other problems only warn, because release 0.5 accepted them. */
+/** Throws for a misspelled option, or another library's name for one. Other problems only warn. */
 export function checkOptions(options: unknown, types: OptionTypes, what: string, warn?: WarningHandler): void {
   if (options == null) return;
   if (typeof options !== "object") {

@@ -40,7 +40,7 @@ export function checkedNumber(name: string, value: unknown, least = 0): number {
   throw new TypeError(`${name} must be a number of at least ${least}, not ${typeof value === "string" ? `"${value}"` : String(value)}`);
 }
 
-/** The pause of a share in whole ms, or `undefined` for none. Throws if it is out of range: a server's refusal would look like an older one's. */
+/** The pause of a share in whole ms, or `undefined` for none. Throws if it is out of range. */
 export function sharePauseOf(ms: number | undefined): number | undefined {
   if (ms === undefined || checkedNumber("pauseShareMs", ms) === 0) return undefined;
   if (ms > SHARE_PAUSE_MAX) throw new TypeError(`pauseShareMs must be at most ${SHARE_PAUSE_MAX} (24 hours), not ${ms}`);

@@ -135,7 +135,7 @@ export class OutputSender {
       work_id: buffer.id, token, offset: chunks[0]?.start, text: chunks.map(({ text }) => text).join(""), last: buffer.isLast(chunks),
     }));
     const response = await this.#settings.post(JSON.stringify({ items }));
-    // Servers of release 0.4 refuse the call.
+    // A prompt retry would be refused too.
     if (response !== undefined && response.status !== 200) this.#pausedUntil = performance.now() + BACKOFF_MAX;
     const { items: receipts } = JSON.parse(response?.body ?? "{}") as { items?: { status?: string; code?: string }[] };
     pieces.forEach(({ token, buffer, chunks }, index) => {

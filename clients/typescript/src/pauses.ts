@@ -1,6 +1,4 @@
 // The shares that a worker has just paused. It may hold more of their jobs, because it prefetches.
-//
-// Before log version 7, a claim doesn't name the shares of its jobs. Then all waiting jobs of that queue are requeued.
 
 import type { Claimed } from "./claimed.js";
 

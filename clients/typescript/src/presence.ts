@@ -43,7 +43,7 @@ export class Presence {
     await announcing;
   }
 
-  /** Ignores all errors: servers of release 0.5 don't have the route. */
+  /** Ignores all errors: only the dashboard needs the announcement. */
   async #announce(): Promise<void> {
     clearTimeout(this.#timer);
     this.#announcing?.abort();

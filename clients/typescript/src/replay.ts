@@ -63,11 +63,11 @@ export class Replay {
   constructor(history: WorkflowHistory) {
     this.#history = history;
     this.#positions = new Map(history.order.map(([kind, name], position) => [keyOf({ kind, name }), position]));
-    // Servers of 0.6 don't send `children`.
+    // `inline` doesn't send `children`.
     const sets = [...history.waits].filter(([, { children, value }]) => ["added", "unfinished"].every((count) => count in Object(children ?? value)));
     const steps = [...history.steps.keys(), ...history.errors.keys(), ...history.started].map((name) => ({ kind: "step", name }));
     this.unused = new Map([...steps, ...sets.map(([name]) => ({ kind: "wait", name }))].map((call) => [keyOf(call), call.name]));
-    // Nor do they say which unread waits are only early signals.
+    // Nor does it say which unread waits are only early signals.
     const waits = [...history.waits].filter(([, { read }]) => read || history.optional).map(([name]) => name);
     this.required = new Map([...this.unused, ...waits.map((name) => [keyOf({ kind: "wait", name }), name] as const)]);
     for (const [kind, name] of history.optional ?? []) this.required.delete(keyOf({ kind, name }));

@@ -120,10 +120,8 @@ export class Requeuer {
     const next = due.values();
     const release = async (): Promise<void> => {
       for (const [token, { id }] of next) {
-        const job = { work_id: id, token };
-        let response = await this.#heartbeater.post("/work/release", JSON.stringify({ ...job, reason: this.#reason, unstarted: true }));
-        // Servers of release 0.4 and older refuse `reason` and `unstarted`.
-        if (response?.status === 400) response = await this.#heartbeater.post("/work/release", JSON.stringify(job));
+        const body = JSON.stringify({ work_id: id, token, reason: this.#reason, unstarted: true });
+        const response = await this.#heartbeater.post("/work/release", body);
         if (response === undefined) return;
         this.#jobs.delete(token);
         this.#heartbeater.onRequeued(token);

@@ -51,7 +51,7 @@ export class StepStore {
   hasAdvanced = false;
   hasReleasedToWait = false;
   readonly #host: StepHost;
-  /** The field of that name in calls. Older servers reject even `false`. */
+  /** The field of that name in calls. */
   readonly #workflow: true | undefined;
   #loaded: Promise<WorkflowHistory> | undefined;
   #unsaved: Entry[] = [];
@@ -233,9 +233,6 @@ export class StepStore {
       } catch (error) {
         if (error instanceof ApiError) {
           const { code, details, retryable } = error;
-          if (code === "not_found" && "path" in details) {
-            throw new ApiError({ code, details, error: "steps, checkpoints and waits need servers of 0.5 or later, with log version 7" });
-          }
           if (code === "stale_token") this.#host.onLost(details["state"] === "cancelled");
           // After `unauthorized`, the token's file may get another token.
           else if (isFinal?.(error) === true || !(retryable || code === "unauthorized")) throw error;

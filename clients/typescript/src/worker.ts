@@ -47,8 +47,6 @@ const REPORTS_MAX = 512;
 const RETRY_DELAY = 1000;
 /** How long a worker whose token is refused waits for another in its file, ms. A token's name is free only once it is revoked. */
 const TOKEN_ROTATION_TIMEOUT = 3000;
-/** How long jobs are ended and claimed by separate calls after a server refused `next`, ms: it is of release 0.2 or older. */
-const UNSUPPORTED_RETRY_DELAY = 300_000;
 /** How long a worker that gives up tries to requeue its jobs, ms. */
 const REQUEUE_TIMEOUT = 2000;
 /** How long a worker that ends waits for the export of spans, ms. */
@@ -132,8 +130,6 @@ export class Worker {
   #meanDurationMs = Infinity;
   /** How many more jobs that may wait must come before it prefetches. */
   #prefetchCooldown = 0;
-  /** Until then, jobs are ended and claimed by separate calls. */
-  #separateUntil = 0;
   /** Since when its claims are refused for their token. */
   #refusedSince: number | undefined;
   /** Whether `run` is under way. */
@@ -325,7 +321,7 @@ export class Worker {
       if ("error" in how && how.pauseShareMs !== undefined) return this.#reportWithRetries(job, how);
       // The job still counts as under way. So without free capacity, the worker would now claim one job, for the slot of this one.
       const wouldClaimOne = claiming === undefined && !pauses.isUnderWay && freeCapacity() === 0 && !signal.aborted;
-      if (wouldClaimOne && job.isHeld && performance.now() >= this.#separateUntil) keep(this.#endAndClaim(job, how));
+      if (wouldClaimOne && job.isHeld) keep(this.#endAndClaim(job, how));
       else await this.#report(job, how);
     };
     const mayBegin = (): boolean => !isRequeuing && !pauses.isUnderWay && !signal.aborted && this.#underWay.size < this.#concurrency;
@@ -430,9 +426,7 @@ export class Worker {
     await new Promise<void>((resolve) => { platform.soon(resolve); });
     try {
       return await job.endAndClaim(how, this.#claimOptions);
-    } catch (error) {
-      const isOld = error instanceof ApiError && error.code === "invalid_argument" && error.details["field"] === "next";
-      if (isOld) this.#separateUntil = performance.now() + UNSUPPORTED_RETRY_DELAY;
+    } catch {
       void this.#report(job, how);
       return [];
     }

@@ -415,11 +415,6 @@ describe("on a server", { concurrency: 4 }, () => {
     const parent = await start((job) => job.call("a", { type: "child", queue, tags: { ...range(14).map(String) } }));
     assert.deepEqual(await parent.result(SOON), ["quorate.parent,traceparent", "traceparent"]);
   });
-
-  test("an older cluster's refusal of a batch names the release", async (context) => {
-    const { app } = setUp(context, { intercept: () => raise(new ApiError({ code: "not_found", details: { path: "/work/children" } })) });
-    await assert.rejects(app.client.startBatch([{}]), /0\.6 or later/);
-  });
 });
 
 test("a workflow can't return its children", async (context) => {

@@ -5,7 +5,7 @@ import { readdirSync, readFileSync } from "node:fs";
 import { createServer } from "node:https";
 import { test } from "node:test";
 
-import { Claimed, Client, OutcomeUnknown } from "quorate";
+import { Client, OutcomeUnknown } from "quorate";
 
 import { cluster } from "./certificates.js";
 import { listen } from "./server.js";
@@ -38,9 +38,6 @@ async function play(steps) {
 
 async function make(client, { call, payload, ...does }) {
   if (call === "add") return client.add(payload, does);
-  if (call === "release") {
-    return new Claimed(client, { work_id: does.id, token: does.token }).release(does.delay_ms, { pauseShareMs: does.pause_share_ms });
-  }
   const [job] = await client.claim({ queues: [does.queue] });
   await new Promise((resolve) => job.signal.addEventListener("abort", resolve));
   return job;
@@ -77,7 +74,6 @@ for (const file of files) {
         const same = new Set(heard.map((body) => place(body, script.all_have)));
         assert.ok(same.size === 1 && !same.has(undefined));
       }
-      if (script.only_first_has) assert.deepEqual(heard.map((body) => script.only_first_has in body), heard.map((_, at) => at === 0));
     } finally {
       await client.close();
       for (const { server } of servers) {

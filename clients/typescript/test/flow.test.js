@@ -11,8 +11,6 @@ import { listen, stopWorkers, until } from "./server.js";
 import { client, server, shareServer } from "./shared.js";
 
 const HOUR = 3_600_000;
-const OLD_LOG = { error: "It requires version 6 of the log.", code: "wrong_state", details: { log_version: 5 } };
-const OLD_SERVER = { error: "It is not a field of this call.", code: "invalid_argument", details: { field: "pause_share_ms" } };
 
 shareServer();
 
@@ -184,46 +182,12 @@ test("a pause of 0 is none, and a wrong one throws before any call", async () =>
   assert.equal(await isPaused(added), false);
 });
 
-for (const [status, refusal] of [[400, OLD_SERVER], [409, OLD_LOG]]) {
-  test(`after ${refusal.code}, a worker fails jobs without the pause, and warns once`, async (context) => {
-    const [failed, warnings] = [[], []];
-    let claimed = 0;
-    const addresses = await play(context, (path, body) => {
-      if ("pause_share_ms" in body) return [status, refusal];
-      if (path === "/work/fail") return failed.push([body.error, body.retry, body.retry_in_ms]) && [200, {}];
-      if (path !== "/work/claim_batch") return undefined;
-      // The heartbeater's claims, and the last one of a worker that stops, don't wait.
-      if (body.wait_ms === undefined) return [200, { items: [] }];
-      return claimed < 2 ? [200, { items: [{ work_id: `job${++claimed}`, token: claimed, lease_expires_in_ms: HOUR }] }] : undefined;
-    });
-    const old = new Client({ addresses, accessToken: "t", onWarning: (told) => warnings.push(told) });
-    const worker = new Worker("old", () => { throw new Retry("429", 5, { pauseShareMs: 5 }); }, { client: old });
-    const working = worker.run();
-    try {
-      await until("both jobs have failed", () => failed.length === 2);
-    } finally {
-      worker.stop();
-      await working;
-      await old.close();
-    }
-    assert.deepEqual(failed, [["429", true, 5], ["429", true, 5]]);
-    assert.deepEqual(warnings, [`\`pauseShareMs\` is ignored until all servers are upgraded: ${refusal.error}`]);
-  });
-}
-
-test("another refusal of a pause isn't repeated", async (context) => {
+test("a refusal of a pause isn't repeated", async (context) => {
   let calls = 0;
   const addresses = await play(context, () => ++calls && [409, { error: "No.", code: "stale_token" }]);
   const job = new Claimed(new Client({ addresses, accessToken: "t" }), { work_id: "a", token: 1 });
   await assert.rejects(job.release(1, { pauseShareMs: 1 }), { code: "stale_token" });
   assert.equal(calls, 1);
-});
-
-test("an add that an older log refuses fails no other add", async (context) => {
-  const addresses = await play(context, (_, { items }) => (items.some((item) => "unique" in item) ? [409, OLD_LOG] : [200, { items }]));
-  const old = new Client({ addresses, accessToken: "t" });
-  const ends = await Promise.allSettled([old.add(1), old.add(2, { unique: "k" }), old.add(3)]);
-  assert.deepEqual(ends.map(({ reason }) => reason?.code), [undefined, "wrong_state", undefined]);
 });
 
 test("only an unstarted release refunds the rate", async () => {
@@ -253,20 +217,22 @@ for (const cause of ["stopping", "busy"]) {
   });
 }
 
-test("both threads send a User-Agent, and repeat a release that an older server refuses", async (context) => {
+test("both threads send a User-Agent with their releases", async (context) => {
   const [released, agents] = [[], new Set()];
   const addresses = await play(context, (path, body, headers) => {
     agents.add(headers["user-agent"]);
-    if ("reason" in body || "unstarted" in body) return [400, { ...OLD_SERVER, details: { field: "reason" } }];
     if (path === "/work/release") return released.push(body) && [200, {}];
     return path === "/work/claim_batch" ? [200, { items: [{ work_id: "b", token: 2, lease_expires_in_ms: HOUR }] }] : undefined;
   });
-  const old = new Client({ addresses, accessToken: "t" });
-  context.after(() => old.close());
-  await new Claimed(old, { work_id: "a", token: 1 }).release(1, { pauseShareMs: 2, reason: "429", unstarted: true });
-  await old.claim({ mustBegin: true });
+  const own = new Client({ addresses, accessToken: "t" });
+  context.after(() => own.close());
+  await new Claimed(own, { work_id: "a", token: 1 }).release(1, { pauseShareMs: 2, reason: "429", unstarted: true });
+  await own.claim({ mustBegin: true });
   await until("the heartbeater has released the job", () => released.length === 2);
-  assert.deepEqual(released, [{ work_id: "a", token: 1, delay_ms: 1, pause_share_ms: 2 }, { work_id: "b", token: 2 }]);
+  assert.deepEqual(released, [
+    { work_id: "a", token: 1, delay_ms: 1, pause_share_ms: 2, reason: "429", unstarted: true },
+    { work_id: "b", token: 2, reason: "the worker was busy", unstarted: true },
+  ]);
   const { version } = JSON.parse(readFileSync(new URL("../package.json", import.meta.url), "utf8"));
   assert.deepEqual([...agents], [`quorate-typescript/${version}`]);
 });

@@ -62,7 +62,7 @@ test("a misspelling or another library's name throws with the right name", () =>
   ]) await assert.rejects(async () => mistake(), { message }, String(mistake));
 }));
 
-test("whatever else release 0.5 accepted works, and warns once", (context) => app.inline(async () => {
+test("any other mistake is tolerated, and warns once", (context) => app.inline(async () => {
   const { mock } = context.mock.method(console, "warn", work);
   for (const [use, message] of [
     [() => new App({ colour: 1, logs: true }).client, /"colour" for new App; the options are addresses/],

@@ -3,16 +3,12 @@
 import assert from "node:assert/strict";
 import { createServer } from "node:http";
 import { mock, test } from "node:test";
-import timers from "node:timers";
 import { setTimeout as pause } from "node:timers/promises";
 
-// The client keeps the timers that it finds when it is loaded.
-const clientTimer = mock.method(timers, "setTimeout").mock;
-const { Client, Worker } = await import("quorate");
+import { Client, Worker } from "quorate";
 
 /** Jobs that last this long, ms, are not prefetched. */
 const LONG = 25;
-const REFUSES_NEXT = { error: "`next` isn't a field of this call", code: "invalid_argument", applied: "no", details: { field: "next" } };
 const IS_BUSY = { error: "busy", code: "overloaded", retryable: true, applied: "no" };
 
 /**
@@ -107,32 +103,6 @@ test("a repeated call has the same identity, and the next call another one", asy
   assert.equal(ids.length, 6);
   assert.ok(ids.every((id, place) => id === ids[place - (place % 2)]));
   assert.equal(new Set(ids).size, 3);
-});
-
-test("a server of an earlier release gets separate calls for five minutes", async (context) => {
-  const now = performance.now.bind(performance);
-  let later = 0;
-  context.mock.method(performance, "now", () => now() + later);
-  // A pause of half a second or more before the report would last a minute, which no stall does.
-  clientTimer.mockImplementation((call, ms, ...given) => setTimeout(call, ms >= 500 ? Math.max(ms, 60_000) : ms, ...given));
-  context.after(() => clientTimer.mockImplementation(setTimeout));
-  // Nothing waits for a response while a job runs, so the clock can jump.
-  const work = async (job) => {
-    if (job.id === "job4") later += 290_000;
-    if (job.id === "job5") later += 20_000;
-    await pause(LONG);
-  };
-  const { calls, warnings } = await run({ count: 6, work, answers: ({ body }) => (body.next ? REFUSES_NEXT : undefined) });
-  const refused = calls.filter(({ body }) => body.next);
-  assert.deepEqual(refused.map(({ body }) => body.work_id), ["job1", "job5"]);
-  for (const call of refused) {
-    const after = calls.slice(calls.indexOf(call) + 1).slice(0, 2);
-    assert.deepEqual(after.map(({ path }) => path).sort(), ["claim_batch", "complete_batch"]);
-    const report = after.find(({ path }) => path === "complete_batch");
-    assert.equal(report.body.items[0].work_id, call.body.work_id);
-    assert.ok(report.at - call.at < 15_000);
-  }
-  assert.deepEqual(warnings, []);
 });
 
 // Situation: the queue can't take the end of a job for a while. Claim: the worker does other jobs meanwhile.

@@ -178,8 +178,8 @@ describe("outages", { concurrency: true }, () => {
   });
 
   test("a blocked worker is killed although nobody reads its stderr", { timeout: 60_000 }, async (context) => {
-    const items = [{ ...JOB, lease_ms: 300, lease_expires_in_ms: 300 }];
-    const responses = { "/work/claim_batch": { items }, "/work/get/a": { run_max_ms: 300 } };
+    const items = [{ ...JOB, lease_ms: 300, lease_expires_in_ms: 300, run_max_ms: 300 }];
+    const responses = { "/work/claim_batch": { items } };
     const { port } = await scripted(context, { respond: (path) => (path in responses ? [200, responses[path]] : [503, {}]) });
     const pipe = join(dns.folder, "stderr");
     execFileSync("mkfifo", [pipe]);

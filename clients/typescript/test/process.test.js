@@ -130,9 +130,7 @@ test("a loop ends its jobs by functions", async () => {
   assert.match((await bad.wait()).error, /^RangeError: no\n/);
 });
 
-test("a job hears of its cancellation at once, and is elsewhere soon after its worker was killed", async (context) => {
-  const waits = await client.call("POST", "/work/heartbeat", { node_id: "any", items: [], wait_ms: 1 }).then(() => true, () => false);
-  if (!waits) return context.skip("the server is of an earlier release");
+test("a job hears of its cancellation at once, and is elsewhere soon after its worker was killed", async () => {
   const work = `await new Worker("dies", (job) => {
     job.progress("begun");
     console.log("ready");

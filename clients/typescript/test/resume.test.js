@@ -117,11 +117,6 @@ test("a save that is retried for long warns once", async (context) => {
   assert.deepEqual(warnings, ["job outage can't read or save its steps; retrying"]);
 });
 
-test("the error for an old server names the required release", async (context) => {
-  const { own } = watched(context, () => Promise.reject(new ApiError({ code: "not_found", details: { path: "/work/saved/a" } })));
-  await assert.rejects(new Claimed(own, { work_id: "a", token: 1 }).step("a", never), /0\.5 or later, with log version 7/);
-});
-
 test("a refused wait doesn't time out in the process", async (context) => {
   let refusals = 0;
   const { own } = watched(context, async (verb, send) => {
@@ -391,16 +386,14 @@ test("in a shortage a job runs on, waits in its process, and saves later in orde
   assert.deepEqual([waits.get("late").status, waits.get("a&b").read], ["timed_out", true]);
 });
 
-test("a call isn't repeated in a shortage, and no step runs on an older cluster", async (context) => {
+test("a call isn't repeated in a shortage", async (context) => {
   let saves = 0;
   const played = createServer(({ url }, response) => {
     const say = (status, body) => response.writeHead(status).end(JSON.stringify(body));
-    if (url.includes("/old")) return say(409, { code: "wrong_state", details: { log_version: 6 } });
     return url === "/work/save" && ++saves ? say(507, FULL) : say(200, { steps: {}, waits: {}, number: 0 });
   });
   context.after(() => played.close().closeAllConnections());
   const own = new Client({ addresses: `127.0.0.1:${await listen(played)}`, accessToken: "plain", onWarning: () => undefined });
-  await assert.rejects(new Claimed(own, { work_id: "old", token: 1 }).step("a", never), { code: "wrong_state" });
   assert.deepEqual([await new Claimed(own, { work_id: "new", token: 2 }).step("a", () => 5), saves], [5, 1]);
 });
 

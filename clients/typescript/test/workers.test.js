@@ -122,9 +122,9 @@ describe("workers as processes", { concurrency: 4, timeout: 400_000 }, () => {
 
   /** Runs a worker whose server has one job with these fields, and extends no lease. */
   async function startUnheard(context, fields, work) {
-    const items = [{ work_id: "late", work_type: "default", payload: 1, token: 1, attempt: 1, lease_ms: 300, lease_expires_in_ms: 300 }];
-    const answers = { "/work/claim_batch": { items }, "/work/get/late": fields };
-    const statusOf = (url) => (answers[url]?.code === "forbidden" ? 403 : url in answers ? 200 : 503);
+    const items = [{ work_id: "late", work_type: "default", payload: 1, token: 1, attempt: 1, lease_ms: 300, lease_expires_in_ms: 300, ...fields }];
+    const answers = { "/work/claim_batch": { items } };
+    const statusOf = (url) => (url in answers ? 200 : 503);
     const deaf = createServer(({ url }, response) => response.writeHead(statusOf(url)).end(JSON.stringify(answers[url])));
     context.after(() => deaf.close().closeAllConnections());
     const env = { QUEUE_ADDR: `127.0.0.1:${await listen(deaf)}`, QUEUE_ACCESS_TOKEN: "" };
@@ -135,11 +135,6 @@ describe("workers as processes", { concurrency: 4, timeout: 400_000 }, () => {
     const running = await startUnheard(context, { run_max_ms: 300 }, "() => block(Infinity)");
     assert.deepEqual(await running.ended, [null, "SIGKILL"]);
     assert.match(running.stderr, /job late still blocks/);
-  });
-
-  test("a worker that may not read a time limit doesn't kill its process", async (context) => {
-    const running = await startUnheard(context, { code: "forbidden" }, `() => { block(5500); say("alive"); process.exit(); }`);
-    assert.deepEqual([await running.ended, running.stdout], [[0, null], "alive\n"]);
   });
 
   test("a job that loses its lease has reached no time limit by that", async (context) => {
@@ -166,13 +161,6 @@ test("a job doesn't see the context of an earlier one", async (context) => {
   const jobs = await Promise.all(numbers(20).map((n) => whose.add(n)));
   work(context, app, { concurrency: 4 });
   assert.deepEqual(await Promise.all(jobs.map((job) => job.result())), Array(20).fill("nobody"));
-});
-
-test("a call without input is the job that release 0.3 added", async () => {
-  const daily = new App().task("daily", (day = "today") => day, { queue: "released" });
-  await client.add(undefined, { id: "daily", type: "daily", queue: "released" });
-  assert.ok((await daily.add(undefined, { id: "daily" })).isDuplicate);
-  await assert.rejects(daily.add(undefined, { id: "daily", priority: 1 }), { code: "id_conflict" });
 });
 
 test("a job fails that reads a result which was cut or changed", async (context) => {

@@ -276,16 +276,6 @@ test("a restart survives a shortage and a lost response", async (context) => {
   assert.deepEqual(await result(), [7, 1]);
 });
 
-for (const [code, details] of [["invalid_argument", { field: "workflow" }], ["wrong_state", { log_version: 7 }], ["not_found", { path: "/" }]]) {
-  test(`an older cluster keeps the job for later: ${code}`, async (context) => {
-    const intercept = (verb, send) => (verb === "release" ? send() : raise(new ApiError({ code, details })));
-    const { own, warnings } = await start(context, code, down, { intercept });
-    assert.equal((await reaches(code, (job) => job.state === "scheduled")).attempt, 0);
-    assert.match(warnings.join(), /released for 30 s.*0\.6 or later/);
-    await assert.rejects(own.send(code, "a"), /0\.6 or later/);
-  });
-}
-
 /** Runs a function as a task without a server. */
 function inline(work, inputs, options = WORKFLOW) {
   const app = new App({ onWarning: () => undefined });

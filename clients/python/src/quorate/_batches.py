@@ -11,7 +11,7 @@ from itertools import islice
 from typing import Any, Protocol, TypeVar
 
 from ._json import encoded
-from .errors import InvalidArgument, TooLarge, needs_newer_log
+from .errors import InvalidArgument, TooLarge
 
 #: The most items of one request. With more, each waits longer for the others than they save.
 _ITEMS_MAX = 128
@@ -53,7 +53,7 @@ async def send_bisecting(send: SendBatch, items: Sequence[bytes]) -> Sequence[It
     try:
         return await send(items)
     except Exception as error:
-        if len(items) == 1 or not (isinstance(error, InvalidArgument | TooLarge) or needs_newer_log(error)):
+        if len(items) == 1 or not isinstance(error, InvalidArgument | TooLarge):
             return [error] * len(items)  # Each caller gets it.
         # One of them spoils the request for all. Halves find it, and the others get through.
         half = len(items) // 2

@@ -22,7 +22,8 @@ class AsyncBatch(AsyncAdded, AsyncChildren[Any]):
     def __init__(self, client: ClientProtocol, id: str, items: ChildItems | None = None) -> None:
         AsyncAdded.__init__(self, client, id)
         path = f"/work/children/{quote(id, safe='')}?"
-        AsyncChildren.__init__(self, id, lambda query: self._request("GET", path + query), items.codecs if items else ())
+        codecs = items.codecs if items else ()
+        AsyncChildren.__init__(self, id, lambda query: client._send_children("GET", path + query, b""), codecs)
 
     @property
     def output(self) -> Counts:
@@ -49,7 +50,9 @@ class AsyncBatch(AsyncAdded, AsyncChildren[Any]):
         while True:
             try:
                 page = items.page(added, work_id=self.id, queue=items.queue)
-                if (added := (await self._request("POST", "/work/children", b"{%b}" % page))["added"]) == items.total:
+                response = await self._client._send_children("POST", "/work/children", b"{%b}" % page)
+                added = response["added"]
+                if added == items.total:
                     return
             except (Unreachable, OutcomeUnknown) as error:
                 raise type(error)(f"{error}; {advice}") from None
@@ -64,11 +67,3 @@ class AsyncBatch(AsyncAdded, AsyncChildren[Any]):
                     counts = await self.counts()
                 if counts is None or (counts == before and not counts.unfinished):
                     raise api_error(refusal.status, refusal._body | {"error": f"{refusal}; {advice}"}) from None
-
-    async def _request(self, method: str, path: str, body: bytes = b"") -> dict[str, Any]:
-        try:
-            return await self._client._send_children(method, path, body)
-        except NotFound as refusal:
-            if "path" not in refusal.details:
-                raise
-            raise NotFound(404, refusal._body | {"error": "batches need servers of 0.6 or later, with log version 8"}) from None

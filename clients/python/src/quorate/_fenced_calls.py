@@ -156,9 +156,6 @@ class FencedCalls:
                 if response.get("status") == "waiting" and not keep_lease:
                     self.suspend(WAITS)
         except (StaleToken, NotFound) as refusal:
-            if "path" in refusal.details:
-                why = "steps, checkpoints and waits need servers of 0.5 or later, with log version 7"
-                raise NotFound(refusal.status, refusal._body | {"error": why}) from None
             await self.until(lambda: False, monotonic() + _REASON_TIMEOUT)
             if isinstance(refusal, StaleToken) or self._is_loss_deferred:
                 self._job.lost = "lost"

@@ -88,8 +88,6 @@ class ClientProtocol(Protocol):
 
     def _complete(self, end: bytes) -> Awaitable[None]: ...
 
-    async def _end(self, path: str, end: Mapping[str, Any]) -> dict[str, Any]: ...
-
 
 def check_progress(progress: Any) -> None:
     """Raise `ValueError` or `TypeError` for what no server takes as progress."""
@@ -197,7 +195,7 @@ class AsyncClaimed:
         self.id: str = raw["work_id"]
         self.queue: str = raw.get("queue", "")
         self.type: str = raw.get("work_type", "")
-        #: Its share (tenant key). `None` if it has none, or until all servers have release 0.5.
+        #: Its share (tenant key). `None` if it has none.
         self.share: str | None = raw.get("share")
         #: What it was added with.
         self.payload: Any = raw.get("payload")
@@ -526,7 +524,7 @@ class AsyncClaimed:
 
     async def _end(self, path: str, body: dict[str, Any]) -> None:
         with self._pausing(body):
-            await self._end_by(self._client._end(path, {"work_id": self.id, "token": self.token} | body))
+            await self._end_by(self._client.call("POST", path, {"work_id": self.id, "token": self.token} | body))
 
     async def _end_by(self, call: Awaitable[Mapping[str, Any] | None]) -> None:
         """Make a call that ends the job. A heartbeat can overtake its response, so a loss counts only if the call fails."""

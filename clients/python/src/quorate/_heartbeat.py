@@ -36,7 +36,6 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import IO, Any
-from urllib.parse import quote
 
 from ._background import POLL_INTERVAL, BackgroundCall
 from ._clock import monotonic
@@ -53,8 +52,8 @@ _RENEW_FRACTION = 1 / 3
 _LONG_POLL_AFTER = 0.05
 #: How long such a call waits, as a part of the shortest lease, and at most, s. Each of them extends the leases.
 _WAIT_FRACTION, _WAIT_MAX = 1 / 4, 20.0
-#: How long the servers go without such calls after one has refused them: it is of an earlier release, s.
-_UNSUPPORTED_RETRY_DELAY = 60.0
+#: The pause after a server has refused such a call, s. Ordinary heartbeats extend the leases meanwhile.
+_REFUSED_POLL_DELAY = 60.0
 #: The pause after an idle worker's heartbeat has failed, and between two searches for the program `queue`, s.
 _IDLE_RETRY_DELAY, _GOSSIP_RETRY_DELAY = 0.5, 10.0
 #: The most leases of one request.
@@ -105,15 +104,11 @@ class _Lease:
     task_limit: float = 0
     #: Whether it must never run twice.
     runs_once: bool = False
-    #: Whether its task's limit also counts if the token may not read the job's own.
-    is_strict: bool = False
-    #: When its time limit is reached, as far as is known. Before release 0.6, claims don't name the limit.
+    #: When its time limit is reached, as far as is known.
     limit_at: float = _NEVER
     #: When it ends by this machine's clock, and when it is extended next.
     ends_at: float = 0
     due_at: float = 0
-    #: Whether a server was asked for its time limit.
-    was_asked: bool = False
     #: When the worker was notified that the function is overdue.
     notified_at: float = _NEVER
     progress: Any = None
@@ -285,13 +280,12 @@ class Heartbeater:
         def send(connection: HeartbeatConnection) -> None:
             if "error" in end:
                 self._call_with_retries("/work/fail", body | end | {"retry_in_ms": 0}, connection)
-            elif self._call_with_retries("/work/release", body | end, connection).get("code") == "invalid_argument":
-                # Servers of release 0.4 and older refuse `reason` and `unstarted`.
-                self._call_with_retries("/work/release", body, connection)
+            else:
+                self._call_with_retries("/work/release", body | end, connection)
 
         self._requests.add(send)
 
-    def _call_with_retries(self, path: str, body: Message | None, connection: HeartbeatConnection) -> Message:
+    def _call_with_retries(self, path: str, body: Message, connection: HeartbeatConnection) -> Message:
         """Make a call until a server responds or the time is up. Returns the response; empty if there is none."""
         until = monotonic() + _RETRY_TIMEOUT
         while monotonic() < min(until, self._gives_up_at):
@@ -324,9 +318,8 @@ class Heartbeater:
                     gossip_at = now + _GOSSIP_RETRY_DELAY
                     self._gossip_start.start()
             for lease in [*limited, *lost]:
-                if not lease.was_asked and lease.limit_at == _NEVER and self._is_running(lease):
-                    lease.was_asked = True
-                    self._requests.add(partial(self._find_limit, lease))
+                if lease.task_limit and lease.limit_at == _NEVER and self._is_running(lease):
+                    self._apply_task_limit(lease)
             for lease in lost:
                 self._watch_overdue(lease, now)
             if (
@@ -350,16 +343,13 @@ class Heartbeater:
             self._requests.add(partial(take_over, request))
         return bool(requests)
 
-    def _find_limit(self, lease: _Lease, connection: HeartbeatConnection) -> None:
-        """Ask for a job's own time limit. If it has none, that of its task counts, which the servers don't know."""
-        job = self._call_with_retries(f"/work/get/{quote(lease.job, safe='')}", None, connection)
-        if "run_max_ms" in job:
-            lease.limit_at = lease.since + job["run_max_ms"] / 1000
-        elif lease.task_limit and ("state" in job or (lease.is_strict and job.get("code") == "forbidden")):
-            lease.limit_at = lease.begins_by + lease.task_limit
-            if self._is_running(lease) and self._lose([(lease.token, "lost")]):
-                error = f"the time limit of {lease.task_limit:g} s (`run_max` of its task) was reached"
-                self._call_with_retries("/work/fail", {"work_id": lease.job, "token": lease.token, "error": error}, connection)
+    def _apply_task_limit(self, lease: _Lease) -> None:
+        """Give a job without a time limit that of its task, which the servers don't know. Fail the job if it is still held."""
+        lease.limit_at = lease.begins_by + lease.task_limit
+        if self._lose([(lease.token, "lost")]):
+            error = f"the time limit of {lease.task_limit:g} s (`run_max` of its task) was reached"
+            body = {"work_id": lease.job, "token": lease.token, "error": error}
+            self._requests.add(partial(self._call_with_retries, "/work/fail", body))
 
     def _watch_overdue(self, lease: _Lease, now: float) -> None:
         """Notify the worker of a function that outlasts its time limit, and end a worker that doesn't react."""
@@ -419,16 +409,16 @@ class Heartbeater:
                 for lease in held:
                     lease.postpone_heartbeat(begun)
             waits = min([_WAIT_MAX, *(lease.seconds * _WAIT_FRACTION for lease in held)])
-            knows = self._extend(self._long_polls, held, {"wait_ms": round(waits * 1000)}, waits)
+            may_wait = self._extend(self._long_polls, held, {"wait_ms": round(waits * 1000)}, waits)
             with self._changed:
                 self._has_polled, self._beaten_at = True, -_NEVER
                 self._changed.notify_all()
                 # A server that stops responds at once.
                 self._changed.wait_for(lambda: self._leases, begun + _IDLE_RETRY_DELAY - monotonic())
-            time.sleep(max(begun + _LONG_POLL_AFTER - monotonic(), 0) if knows else _UNSUPPORTED_RETRY_DELAY)
+            time.sleep(max(begun + _LONG_POLL_AFTER - monotonic(), 0) if may_wait else _REFUSED_POLL_DELAY)
 
     def _extend(self, connection: HeartbeatConnection, leases: list[_Lease], more: Message, waits: float = 0) -> bool:
-        """Send a heartbeat, and take note of what is lost. `False`: the server doesn't know such calls."""
+        """Send a heartbeat, and take note of what is lost. Returns `False` if the server refuses to wait."""
         now = monotonic()
         items: list[Message] = [{}] * len(leases)
         is_repeated = False

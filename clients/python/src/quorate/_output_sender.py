@@ -128,7 +128,7 @@ class OutputSender:
         """Handle a response. Returns whether all pieces are stored."""
         status, body = response or (0, {})
         if status not in (0, 200, 401, 429):
-            self._paused_until = monotonic() + _BACKOFF_MAX  # Servers of release 0.4 refuse the call.
+            self._paused_until = monotonic() + _BACKOFF_MAX  # A prompt retry would be refused too.
         receipts = body.get("items", ()) if status == 200 else ()
         for index, (token, buffer, chunks) in enumerate(pieces):
             receipt = receipts[index] if index < len(receipts) else {}

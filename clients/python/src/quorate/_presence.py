@@ -19,7 +19,7 @@ _TOUCH_INTERVAL = 1.0
 
 
 class Announcer:
-    """Tells the dashboard a worker's concurrency, and that it stopped cleanly. Older servers reject both."""
+    """Tells the dashboard a worker's concurrency, and that it stopped cleanly."""
 
     def __init__(self, client: AsyncClient) -> None:
         self._client, self._has_announced = client, False

@@ -67,7 +67,7 @@ class History:
             [*(("step", it) for it in (*saved["steps"], *saved["errors"], *saved.get("started", ()))), *sets]
         )
         optional = {(kind, name) for kind, name in saved.get("optional", ())}
-        # Servers of 0.6 don't say which unread waits are only early signals.
+        # `inline` doesn't say which unread waits are only early signals.
         waits = [("wait", name) for name, it in saved["waits"].items() if it["read"] or "optional" in saved]
         self.required = {it: None for it in (*self.unused, *waits) if it not in optional}
         self.calls: list[Call] = []

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from types import FrameType, TracebackType
 from typing import Any
 
-from . import _clock as time  # The tests of release 0.4 replace this name.
+from ._clock import monotonic
 
 #: Signals within that time are one, s: launchers pass on what a terminal sends to all processes.
 _DEBOUNCE_WINDOW = 0.2
@@ -43,12 +43,12 @@ class SignalHandler:
 
     def _handle(self, number: int, _: FrameType | None) -> None:
         if self._stopped_at is None:
-            self._stopped_at = time.monotonic()
+            self._stopped_at = monotonic()
             self._stop()
             return
-        if time.monotonic() - self._stopped_at < _DEBOUNCE_WINDOW:
+        if monotonic() - self._stopped_at < _DEBOUNCE_WINDOW:
             return
-        self._stopped_at = time.monotonic()  # A third signal must not interrupt the release of a job.
+        self._stopped_at = monotonic()  # A third signal must not interrupt the release of a job.
         self._give_up()
         if number == signal.SIGINT:
             raise KeyboardInterrupt

@@ -27,11 +27,9 @@ from ._steps import Steps, enclosing, stored_result
 from ._strict_values import strictly_dumped
 from ._wait_guard import AwaitGuard
 from ._workflow_saves import WorkflowSaves
-from .errors import ApiError, Refuse, Retry, StepFailed, Suspended, lacks_workflows
+from .errors import Refuse, Retry, StepFailed, Suspended
 from .jobs import as_pause, milliseconds
 
-#: How long a job is released while the servers are too old for workflows, s.
-_UPGRADE_DELAY = 30
 #: The longest backoff after an error that the cluster had no space for, s.
 _LOCAL_BACKOFF_MAX = 60
 #: How long a strict run waits for the first call of another thread before it stops, s.
@@ -92,15 +90,7 @@ class Workflow(Steps):
             self.scheduler.sequencer.close()
 
     async def _begin(self) -> None:
-        try:
-            saved = await self.saves.load()
-        except ApiError as refusal:
-            if not lacks_workflows(refusal):
-                raise
-            why = "workflows need servers of 0.6 or later, with log version 8"
-            log_for(self._job).warning("job %s is released for %d s: %s", self._job.id, _UPGRADE_DELAY, why)
-            await self._job.release(_UPGRADE_DELAY, reason=why)
-            self.calls.suspend("was requeued")
+        saved = await self.saves.load()
         if (delay_ms := saved.get("postpone_ms")) is not None:
             why = "the cluster is short of space, and earlier jobs of this type wait for their children"
             await self._job.release(delay_ms / 1000, reason=why, unstarted=True)

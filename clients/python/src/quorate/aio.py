@@ -6,7 +6,6 @@ import asyncio
 import builtins
 import json
 import os
-import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from types import TracebackType
@@ -46,8 +45,6 @@ from .errors import (
     QuorateError,
     StaleToken,
     api_error,
-    lacks_workflows,
-    needs_newer_log,
     with_option_names,
 )
 from .jobs import ENDED, Ability, Job, JobOptions, Seconds, as_sent, check_ability, has_lost_result, milliseconds
@@ -62,12 +59,10 @@ _WAIT_MAX = 60.0
 _ADDS_MAX = 1000
 #: The most entries on a page of a list.
 _PAGE_MAX = 1000
-#: How long a client claims jobs separately after a server of an earlier release has refused `next`, s.
-_UNSUPPORTED_RETRY_DELAY = 300.0
 #: How long an interrupted claim takes to requeue what it may have got, s.
 _CLEANUP_TIMEOUT = 2.0
-#: The fields of a release that servers of release 0.4 and older refuse.
-_RELEASE_FIELDS = {"reason", "unstarted"}
+#: The reason for such a release.
+_INTERRUPTED = "the claim was interrupted"
 
 #: The HTTP statuses of errors that stand within a batch.
 _STATUS = {
@@ -130,9 +125,6 @@ class AsyncClient:
     def _set_up(self, settings: Settings, node_id: str | None) -> None:
         self._servers, self._given_name = settings, node_id
         self._leases = ProcessLocal(lambda: Leases(settings.in_force(), node_id), by_loop=False)
-        self._next_refused_until = 0.0
-        #: Taken for good by the first call that warns that the cluster can't pause shares.
-        self._pause_warning = threading.Lock()
         self._merge_warnings = MergeWarnings()
         self._tracers: dict[str, Tracer] = {}
         self._wait_with(EventLoopIO())
@@ -376,25 +368,13 @@ class AsyncClient:
         Raises `QueueFull` if the mailbox stays full, and `WrongState` if it is closed or the job has ended.
         """
         body = {"work_id": id, "topic": topic, "value": json.loads(strictly_dumped(value, "value"))}
-        try:
-            response = await self._request("POST", "/work/send", body | {"key": new_id() if key is None else key})
-        except NotFound as refusal:
-            if not lacks_workflows(refusal):
-                raise
-            raise NotFound(
-                404, refusal._body | {"error": "messages need servers of 0.6 or later, with log version 8"}
-            ) from None
+        response = await self._request("POST", "/work/send", body | {"key": new_id() if key is None else key})
         return key is None or not response["duplicate"]  # A generated key is known only if this call was repeated.
 
     async def saved(self, id: str) -> Saved:
         """Return the values that a job has saved. Raises `NotFound`."""
         path = f"/work/saved/{quote(id, safe='')}"
-        try:
-            return Saved.of(await self._request("GET", f"{path}?workflow=true"))
-        except ApiError as refusal:
-            if not lacks_workflows(refusal):
-                raise
-        return Saved.of(await self._request("GET", path))
+        return Saved.of(await self._request("GET", f"{path}?workflow=true"))
 
     async def logs(self, id: str, *, tail: int | None = None, last: bool = False) -> str:
         """Return a job's output: of all attempts or the `last`, whole or its last `tail` lines. Raises `NotFound`."""
@@ -524,35 +504,15 @@ class AsyncClient:
     async def _end_and_claim(
         self, job: AsyncClaimed, result: Any, error: BaseException | None, claim: dict[str, Any]
     ) -> list[dict[str, Any]]:
-        """End a job, and claim the next one in the same request. Returns no job if none waits or the server can't do this."""
+        """End a job, and claim the next one in the same request. Returns no job if none waits."""
         path, end = job._as_end(result, error)
-        if self._knows_next:
-            try:
-                job._settle(response := await self._end(path, {**end, "next": claim}))
-                return [response["next"]] if response.get("next") else []
-            except InvalidArgument as refusal:
-                if not str(refusal.details.get("field")).startswith("next"):
-                    raise
-                self._next_refused_until = monotonic() + _UNSUPPORTED_RETRY_DELAY
-            except (asyncio.CancelledError, KeyboardInterrupt, SystemExit):
-                await self._io.finish(self._release_claim(claim | {"max": 1}))
-                raise
-        job._settle(await self._end(path, end))
-        return []
-
-    async def _end(self, path: str, end: Mapping[str, Any]) -> dict[str, Any]:
-        """End a job. Repeats the call without the fields that an older cluster refuses."""
         try:
-            return await self.call("POST", path, end)
-        except ApiError as refusal:
-            if refusal.details.get("field") in _RELEASE_FIELDS & end.keys():
-                return await self._end(path, {name: value for name, value in end.items() if name not in _RELEASE_FIELDS})
-            is_unknown = isinstance(refusal, InvalidArgument) and refusal.details.get("field") == "pause_share_ms"
-            if "pause_share_ms" not in end or not (is_unknown or needs_newer_log(refusal)):
-                raise
-            if self._pause_warning.acquire(blocking=False):
-                log.warning("`pause_share` is ignored until all servers are upgraded: %s", refusal)
-        return await self._end(path, {name: value for name, value in end.items() if name != "pause_share_ms"})
+            response = await self.call("POST", path, {**end, "next": claim})
+        except (asyncio.CancelledError, KeyboardInterrupt, SystemExit):
+            await self._io.finish(self._release_claim(claim | {"max": 1}))
+            raise
+        job._settle(response)
+        return [response["next"]] if response.get("next") else []
 
     def _send_fenced(
         self, method: str, path: str, body: bytes, on_retry: Callable[[object], None]
@@ -563,11 +523,6 @@ class AsyncClient:
     async def _complete(self, end: bytes) -> None:
         for added in (await self._sessions.get().completes.put(end)).get("then", ()):
             self._merge_warnings.hint(added)
-
-    @property
-    def _knows_next(self) -> bool:
-        """Whether the servers can claim a job with the end of another one, as far as is known."""
-        return monotonic() >= self._next_refused_until
 
     def _as_claim(self, queues: Sequence[str], types: Sequence[str], lease: Seconds | None, **ability: Any) -> dict[str, Any]:
         """Return a new claim as the servers take it."""
@@ -608,12 +563,8 @@ class AsyncClient:
         with suppress(QuorateError):
             response = await call("POST", "/work/claim_batch", encoded(body), timeout=_CLEANUP_TIMEOUT)
             for it in response["items"]:
-                token = {"work_id": it["work_id"], "token": it["token"]}
-                release = token | {"reason": "the claim was interrupted", "unstarted": True}
-                try:
-                    await call("POST", "/work/release", encoded(release), timeout=_CLEANUP_TIMEOUT)
-                except InvalidArgument:  # The server is of release 0.4 or older.
-                    await call("POST", "/work/release", encoded(token), timeout=_CLEANUP_TIMEOUT)
+                release = {"work_id": it["work_id"], "token": it["token"], "reason": _INTERRUPTED, "unstarted": True}
+                await call("POST", "/work/release", encoded(release), timeout=_CLEANUP_TIMEOUT)
 
     async def jobs(
         self, *queues: str, types: Sequence[str] = (), lease: Seconds | None = None, **ability: Unpack[Ability]

@@ -77,14 +77,14 @@ class ErrorGroup:
     #: The id of the job that ended last, and its error.
     job: str
     example: str
-    #: How many of the jobs each queue has: the 20 queues with the most. Empty with older servers.
+    #: How many of the jobs each queue has: the 20 queues with the most.
     queues: Mapping[str, int] = field(default_factory=dict, hash=False)
 
     @classmethod
     def of(cls, raw: Mapping[str, Any]) -> ErrorGroup:
         """Read a group of the HTTP API."""
         first, last = (datetime.fromtimestamp(raw[at] / 1000, UTC) for at in ("first_at_ms", "last_at_ms"))
-        return cls(raw["id"], raw["error"], raw["count"], first, last, raw["work_id"], raw["example"], raw.get("queues", {}))
+        return cls(raw["id"], raw["error"], raw["count"], first, last, raw["work_id"], raw["example"], raw["queues"])
 
 
 _NAMES = {"type": "work_type", "ids": "work_ids"}

@@ -83,7 +83,7 @@ class Claimed:
     def __init__(self, claimed: AsyncClaimed) -> None:
         self._claimed = claimed
         self.id, self.queue, self.type = claimed.id, claimed.queue, claimed.type
-        #: Its share (tenant key). `None` if it has none, or until all servers have release 0.5.
+        #: Its share (tenant key). `None` if it has none.
         self.share = claimed.share
         #: What it was added with.
         self.payload = claimed.payload

@@ -109,18 +109,6 @@ def with_option_names(message: str) -> str:
     )
 
 
-def needs_newer_log(error: Exception) -> bool:
-    """Return whether a call was refused because the cluster hasn't switched to the log version that it requires."""
-    return isinstance(error, WrongState) and "log_version" in error.details
-
-
-def lacks_workflows(error: ApiError) -> bool:
-    """Return whether a call was refused because the cluster is too old for workflows."""
-    return (
-        needs_newer_log(error) or error.details.get("field") == "workflow" or (error.status == 404 and "path" in error.details)
-    )
-
-
 class JobEnded(QuorateError):
     """A job whose result is wanted did not complete. `job` is the job as it ended."""
 

@@ -534,7 +534,7 @@ class _WorkerRun:
         await _release(ready, _STOPPING)
 
     def _release_paused(self) -> None:
-        """Requeue the prefetched jobs of paused shares. Older servers name no shares, so all jobs of the queue match."""
+        """Requeue the prefetched jobs of paused shares."""
         for call, pausing in self._pauses.copy().items():
             # A claim that is on its way may bring more jobs of the share.
             if call.done() and not (self._is_claiming and pausing.share):
@@ -609,10 +609,10 @@ class _WorkerRun:
             job._slot, job._begins_by, job._loop, job._pauses = slot, begins_by, self._loop, self._pauses
             job._log_thread, job._hook_thread = self._log_thread, self._hook_thread
             lease, runs_once = job._raw["lease_expires_in_ms"] / 1000, job._max_attempts == 1
-            limit, is_strict = limits.get(job.type, 0), self._worker._is_replaced
+            limit = limits.get(job.type, 0)
             on_lost = functools.partial(self._on_lost, job)
             limit_at = [now + job._raw["run_max_ms"] / 1000] if "run_max_ms" in job._raw else []
-            held.append(((job.id, job.token, lease, now, slot, begins_by, limit, runs_once, is_strict, *limit_at), on_lost))
+            held.append(((job.id, job.token, lease, now, slot, begins_by, limit, runs_once, *limit_at), on_lost))
         self._leases.hold(held)
         return jobs
 
@@ -717,7 +717,7 @@ class _WorkerRun:
             else:
                 self._send_gathered()
                 can_claim = not (self._is_claiming or self._is_stopping) and self._free_capacity() <= 1
-                if can_claim and self._client._knows_next and await self._end_and_claim(job, result, error):
+                if can_claim and await self._end_and_claim(job, result, error):
                     return
         await self._report(job, result, error)
 
