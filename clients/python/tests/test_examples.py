@@ -134,7 +134,7 @@ def test_credits_are_spent_once_and_jobs_run_without_a_network(client, example):
     # Any of the threads may come too late.
     accepted = [number for number, is_paid in paid.items() if is_paid]
     assert len(accepted) == grid.CREDITS // grid.PRICE
-    for job in client.claim(most=1000):
+    for job in client.claim(max=1000):
         assert not job.queue.startswith("account"), "only who names an account gets it"
         job.release()
     grid.signup(client, "bob")

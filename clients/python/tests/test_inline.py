@@ -23,7 +23,7 @@ VALUES = {
     "run_max": [0, 0.1],
     "expires_in": [0],
     "max_attempts": [0, 1000, 1001],
-    "backoff": [{"factor": 0.5}, {"jitter": 2}, {"first": 1}, {"initial": 9, "most": 1}],
+    "backoff": [{"factor": 0.5}, {"jitter": 2}, {"first": 1}, {"initial": 9, "max": 1}],
     "tags": [TAGS, TAGS | {"a": ""}, {"a": 7}, {"a": None}, {"": ""}, {"a": "ä" * 129}, {"unique": "k"}, ["a"]],
     "needs": [{"a": 0}, {"a": -1}, {"a": 1.5}, {"a": "b"}],
     "unique": ["", "a\n", 7, True],

@@ -12,7 +12,7 @@ from quorate._servers import ServerPool
 def fail(client, queue, *errors):
     """Add a job for each error, and have it fail with that."""
     jobs = client.add_all(({"to": error} for error in errors), queue=queue, max_attempts=1)
-    for claimed in client.claim(queue, most=len(errors)):
+    for claimed in client.claim(queue, max=len(errors)):
         claimed.fail(claimed.payload["to"])
     return jobs
 
@@ -166,10 +166,10 @@ def test_a_job_knows_what_it_depends_on(client):
     parts = client.add_all([1, 2], queue="parts")
     total = client.add(queue="totals", depends_on=parts, on_dependency_failure="run")
     client.add(queue="totals", priority=0)
-    first, second = client.claim("parts", most=2)
+    first, second = client.claim("parts", max=2)
     first.complete({"sum": 1})
     second.fail("broken", retry=False)
-    claimed, alone = client.claim("totals", most=2, wait=5, dependencies=True)
+    claimed, alone = client.claim("totals", max=2, wait=5, dependencies=True)
     known = {it.id: (it.state, it.result) for it in claimed.dependencies}
     assert (claimed.id, known) == (total.id, {first.id: ("completed", {"sum": 1}), second.id: ("failed", None)})
     assert alone.dependencies == []

@@ -28,6 +28,7 @@ def send(to): ...
         (lambda: send.options(retry_for=1, max_attempts=2), "remove one"),
         (lambda: send.options(backoff=5).add(1), "backoff must be a dict"),
         (lambda: send.options(backoff={"delay": 5}).add(1), "use `initial`"),
+        (lambda: send.options(backoff={"most": 5}).add(1), "'most' for backoff; use `max`"),
         (lambda: send.options(depends_on=5).add(1), "`depends_on` must"),
         (lambda: send.options(id="a b").add(1), "`id` must"),
         (lambda: send.options(retry_for=9999, backoff={"factor": 1}).add(1), "use longer delays"),
@@ -49,6 +50,7 @@ def send(to): ...
         (lambda: app.worker(queues=[f"q{it}" for it in range(101)]), "at most 100 queues"),
         (lambda: app.client.add_all([1], eta=1), "use `run_at`"),
         (lambda: app.client.claim(tpyes=["a"]), "use `types`"),
+        (lambda: app.client.claim(most=2), "'most' for a claim; use `max`"),
         (lambda: app.client.set_schedule("a", tz="UTC"), "use `time_zone`"),
         (lambda: quorate.App(broker="a"), "use `addresses`"),
         (lambda: quorate.Client(address="a"), "use `addresses`"),
@@ -75,7 +77,7 @@ def test_retry_for_sets_attempts_and_backoff():
         (hourly := send.options(retry_for=3600)).add(1)
         send.options(retry_for=timedelta(days=5)).add(1)
         hourly.options(backoff={"initial": 60, "max": 60}).add(1)
-        hourly.options(max_attempts=4, backoff={"most": 1}).add(1)
+        hourly.options(max_attempts=4, backoff={"max": 1}).add(1)
     assert [(it.max_attempts, it.raw["backoff"]["max_ms"] / 1000) for it in added] == [(21, 300), (730, 600), (61, 60), (4, 1)]
 
 

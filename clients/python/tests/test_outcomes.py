@@ -59,9 +59,9 @@ def test_a_deleted_dead_letter_has_failed(server, client, queue):
     client.call("PUT", f"/queues/{queue}-dead", {"private": True})
     client.call("PUT", f"/queues/{queue}", {"dead_letters_to": f"{queue}-dead"})
     deleted, repaired = client.add_all([None, 0], queue=queue, max_attempts=1)
-    for job in client.claim(queue, most=2):
+    for job in client.claim(queue, max=2):
         job.fail("down")
-    for job in client.claim(f"{queue}-dead", most=2):
+    for job in client.claim(f"{queue}-dead", max=2):
         job.complete(job.payload)
     assert (repaired.result(20), repaired.wait().dead_letter_of) == (0, queue)
     with pytest.raises(quorate.JobEnded, match=f"failed in queue {queue}, and its dead letter was deleted"):

@@ -29,7 +29,7 @@ def test_a_pause_holds_up_only_its_share(client, end, attempts):
     first, second, other = (client.add(queue=queue, share=share) for share in "aab")
     [job] = client.claim(queue)
     end(job)
-    assert [it.id for it in client.claim(queue, most=3)] == [other.id]
+    assert [it.id for it in client.claim(queue, max=3)] == [other.id]
     assert client.get(first.id).attempt == attempts
     assert any("share a is paused" in why for why in client.why(second.id))
     client.cancel_all(queue=queue)

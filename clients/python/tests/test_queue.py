@@ -57,7 +57,7 @@ def test_a_job_is_added_done_and_answered(server, client):
 def test_options_are_what_they_say(client):
     at = datetime.now(UTC) + timedelta(hours=1)
     client.add(None, id="parent", queue="options", run_at=at)
-    options = {"depends_on": ["parent"], "backoff": {"initial": 0.5, "most": timedelta(minutes=1)}}
+    options = {"depends_on": ["parent"], "backoff": {"initial": 0.5, "max": timedelta(minutes=1)}}
     client.add([1], id="child", queue="options", lease=timedelta(seconds=90), tags={"a": "b"}, **options)
     parent, child = client.get("parent"), client.get("child")
     assert (parent.state, parent.payload) == ("scheduled", None)
@@ -149,7 +149,7 @@ def test_asyncio_shares_requests(server):
     async def run():
         async with quorate.AsyncClient(server.address) as client:
             jobs = await asyncio.gather(*(client.add(n, queue="many") for n in range(300)))
-            claimed = await client.claim("many", most=300, wait=5)
+            claimed = await client.claim("many", max=300, wait=5)
             await asyncio.gather(*(job.complete(job.payload * 2) for job in claimed))
             return [job.result for job in await client.wait_all(jobs)]
 

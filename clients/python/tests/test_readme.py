@@ -57,7 +57,7 @@ def test_a_total_of_what_came_before(run, client):
     run("import quorate\n" + program("def add_up(job)") + "add_up.run()")
     parts = client.add_all([1, 2], queue="addends")
     total = client.add(queue="totals", depends_on=parts)
-    for part in client.claim("addends", most=2):
+    for part in client.claim("addends", max=2):
         part.complete(part.payload)
     assert total.result(30) == 3
 

@@ -32,7 +32,7 @@ def test_keys_match_the_shared_vectors():
 def test_a_merged_add_returns_the_other_job(client, queue, mode, payload, merges_after_start):
     first, second = (client.add(number, queue=queue, unique="album/7", on_duplicate=mode) for number in (1, 2))
     assert (first.is_duplicate, second.is_duplicate, second.id) == (False, True, first.id)
-    [job] = client.claim(queue, most=2)
+    [job] = client.claim(queue, max=2)
     assert (job.payload, job.job.tags) == (payload, {"unique": "album/7"})
     third = client.add(3, queue=queue, unique="album/7", on_duplicate=mode)
     assert (third.is_duplicate, third.id == first.id) == (merges_after_start, merges_after_start)

@@ -9,8 +9,6 @@ export interface ClaimOptions {
   types?: string[] | undefined;
   /** At most so many jobs: 1. */
   max?: number;
-  /** An older name of `max`. */
-  most?: number;
   /** How long to wait for the first of them: 0. */
   waitMs?: number;
   /** How long each is held without a sign of life: as long as the job says. */
@@ -30,14 +28,13 @@ export interface ClaimOptions {
 }
 
 /** Which job is claimed with the end of another. */
-export type NextClaimOptions = Omit<ClaimOptions, "max" | "most" | "waitMs" | "signal" | "onOutage">;
+export type NextClaimOptions = Omit<ClaimOptions, "max" | "waitMs" | "signal" | "onOutage">;
 
 /** The names of these options in the HTTP API. */
 export const CLAIM_FIELDS: Record<keyof Omit<ClaimOptions, "waitMs" | "signal" | "mustBegin" | "onOutage">, string> = {
   queues: "queues",
   types: "work_types",
   max: "max",
-  most: "max",
   leaseMs: "lease_ms",
   capacity: "capacity",
   rank: "rank",

@@ -470,8 +470,7 @@ export class Client {
   /** Claims jobs. Their leases are kept until they are ended, or this program is gone. */
   async claim({ waitMs = 0, signal, onOutage, mustBegin = false, ...options }: ClaimOptions = {}): Promise<Claimed[]> {
     this.#checkInline();
-    if (options.max !== undefined && options.most !== undefined) throw new TypeError("most is an older name of max; pass only max");
-    const which = asClaim({ most: 1, ...options });
+    const which = asClaim({ ...options, max: options.max ?? 1 });
     const until = now() + checkedNumber("waitMs", waitMs);
     // The heartbeater is there when the first job is.
     if (this.#heartbeater === undefined) this.keep({});
@@ -614,7 +613,7 @@ export class Client {
 
   /** Holds the jobs that a call claims. The heartbeater learns of a worker's claim first: it requeues what the worker doesn't begin. */
   async #claimBy(
-    ofWorker: Record<string, unknown> | undefined, { most = 1, max = most, dependencies }: ClaimOptions,
+    ofWorker: Record<string, unknown> | undefined, { max = 1, dependencies }: ClaimOptions,
     sendRequest: () => Promise<Record<string, unknown>>,
   ): Promise<Claimed[]> {
     if (ofWorker === undefined) {

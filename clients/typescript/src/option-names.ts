@@ -22,6 +22,7 @@ const OTHER_NAMES: Record<string, string> = {
   maxAttempts: "attempts retry retries maxretries",
   backoff: "retrybackoff retrybackoffmax retryjitter retrydelay defaultretrydelay",
   initialMs: "delay first min",
+  max: "most",
   maxMs: "most maxdelay",
   runMaxMs: "timeout timelimit softtimelimit",
   timeoutMs: "ttl",

@@ -381,7 +381,7 @@ export class Worker {
   }
 
   /** Waits for jobs, through whatever happens to the servers. */
-  async #claim(most: number): Promise<Claimed[]> {
+  async #claim(max: number): Promise<Claimed[]> {
     const { signal } = this.#stopping;
     const onOutage = (error: Error): void => { this.#warn(`can't claim jobs, retrying: ${error.message}`); };
     const [{ burst = false }, since] = [this.#options, (this.#failingSince ??= performance.now())];
@@ -394,7 +394,7 @@ export class Worker {
       // An unreported job may still unblock others.
       const mayBeLast = burst && waits && this.#underWay.size + this.#reports.size === 0;
       const waitMs = mayBeLast ? BURST_LAST_WAIT : waits ? (burst ? BURST_CLAIM_WAIT : CLAIM_WAIT) : 0;
-      const jobs = await this.client.claim({ ...this.#claimOptions, ...(types && { types }), most, waitMs, signal, onOutage });
+      const jobs = await this.client.claim({ ...this.#claimOptions, ...(types && { types }), max, waitMs, signal, onOutage });
       if (jobs.length === 0) this.#emptyClaims += 1;
       else this.#hasHadJob = true;
       this.#idleClaims = mayBeLast && jobs.length === 0 ? this.#idleClaims + 1 : 0;

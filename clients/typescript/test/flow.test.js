@@ -17,7 +17,7 @@ shareServer();
 const keyOf = async ({ id }) => (await client.get(id)).tags.unique;
 const reasonsOf = async ({ id }) => (await client.get(id)).attempts.map(({ reason }) => reason);
 const limitRate = (queue, rate) => client.call("PUT", `/queues/${queue}`, { share_rate: rate, share_rate_period_ms: HOUR });
-const claimAll = (queue) => client.claim({ queues: [queue], most: 10 });
+const claimAll = (queue) => client.claim({ queues: [queue], max: 10 });
 const isPaused = async ({ id }) => (await client.why(id)).some((reason) => reason.includes("is paused for another"));
 
 /** Runs the manual's program that defines the function `name`, and returns that function. */
@@ -31,7 +31,7 @@ function fromManual(name, app) {
 function greedyClient(settings) {
   const greedy = new Client(settings);
   const claim = greedy.claim.bind(greedy);
-  greedy.claim = (options) => claim({ ...options, most: 5 });
+  greedy.claim = (options) => claim({ ...options, max: 5 });
   return greedy;
 }
 
@@ -246,7 +246,7 @@ for (const how of ["add", "then"]) {
     await own.addAll([1, 2, 3], { queue });
     assert.deepEqual(warnings, []);
     const other = { queue, unique: "k", share: "b" };
-    for (const job of await own.claim({ queues: [queue], most: 3 })) await (how === "add" ? own.add(1, other) : job.complete(1, [other]));
+    for (const job of await own.claim({ queues: [queue], max: 3 })) await (how === "add" ? own.add(1, other) : job.complete(1, [other]));
     assert.deepEqual(warnings.map((message) => message.includes("share")), [true]);
   });
 }

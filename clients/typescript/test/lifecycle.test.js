@@ -200,7 +200,7 @@ test("one queue's claim leaves half of the prefetch buffer to the next queue", {
   const { mock } = context.mock.method(app.client, "claim");
   const worker = app.worker({ concurrency: 50 });
   await worker.run();
-  const largest = Math.max(...mock.calls.map((call) => call.arguments[0].most));
+  const largest = Math.max(...mock.calls.map((call) => call.arguments[0].max));
   assert.ok(largest <= 50 + 256 / 2, `${largest} jobs`);
 });
 

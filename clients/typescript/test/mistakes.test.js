@@ -44,6 +44,7 @@ test("a misspelling or another library's name throws with the right name", () =>
     [() => send.add(1, { delayMs: new Date() }), /not a Date/],
     [() => send.add(1, { backoff: { type: "fixed", delay: 1 } }), /factor: 1/],
     [() => send.add(1, { backoff: { initial_ms: 1 } }), /use initialMs/],
+    [() => send.add(1, { backoff: { most: 1 } }), /use maxMs/],
     [() => send.add(1, { dependsOn: { id: "gone" } }), /`dependsOn` names gone/],
     [() => send.add("send", {}, { delay: 1 }), /no job name/],
     [() => send.add(1, 5000), /delayMs: 5000/],
@@ -61,6 +62,11 @@ test("a misspelling or another library's name throws with the right name", () =>
     [() => inJob((job) => job.release(1, { reasn: "a" })), /use reason/],
   ]) await assert.rejects(async () => mistake(), { message }, String(mistake));
 }));
+
+test("a claim with `most` throws with the right name", async () => {
+  const client = new Client({ addresses: "127.0.0.1:1", accessToken: "mock" });
+  await assert.rejects(client.claim({ most: 2 }), { name: "TypeError", message: /"most" for a claim; use max$/ });
+});
 
 test("any other mistake is tolerated, and warns once", (context) => app.inline(async () => {
   const { mock } = context.mock.method(console, "warn", work);

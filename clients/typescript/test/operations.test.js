@@ -13,7 +13,7 @@ shareServer(() => ({ addresses: server.url, patienceMs: 20_000 }));
 /** Adds a job for each error, and fails it with that. */
 async function failed(queue, errors) {
   const jobs = await client.addAll(errors, { queue });
-  const claimed = await client.claim({ queues: [queue], most: errors.length });
+  const claimed = await client.claim({ queues: [queue], max: errors.length });
   await Promise.all(claimed.map((job) => job.fail(job.payload, { retry: false })));
   return jobs;
 }

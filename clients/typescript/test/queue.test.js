@@ -153,7 +153,7 @@ test("a bad job spoils no other", async () => {
 
 test("calls at the same time share requests", async () => {
   const jobs = await client.addAll(Array.from({ length: 300 }, (_, n) => n), { queue: "many" });
-  const claimed = await client.claim({ queues: ["many"], most: 300, waitMs: 5000 });
+  const claimed = await client.claim({ queues: ["many"], max: 300, waitMs: 5000 });
   await Promise.all(claimed.map((job) => job.complete(job.payload * 2)));
   assert.deepEqual((await client.waitAll(jobs)).map((job) => job.result), jobs.map((_, n) => n * 2));
   await assert.rejects(claimed[0].fail("late"), (error) => error instanceof ApiError && error.code === "stale_token");

@@ -311,7 +311,7 @@ test("a job that sleeps until a date shows its last progress", async (context) =
 test("a prefetched job reads its values only when it starts", async (context) => {
   const { own, run, calls } = watched(context);
   const claimSome = own.claim.bind(own);
-  own.claim = (options) => claimSome({ ...options, most: 3 });
+  own.claim = (options) => claimSome({ ...options, max: 3 });
   const added = await client.addAll([1, 2, 3], { queue: "prefetched" });
   run("prefetched", (job) => job.step("a", () => job.payload));
   assert.deepEqual(await Promise.all(added.map((job) => job.result(IN_TIME))), [1, 2, 3]);

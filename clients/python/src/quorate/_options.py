@@ -34,6 +34,7 @@ _REPLACED = {
     "state": "status",
     "initial": "delay min base",
     "factor": "type multiplier",
+    "max": "most",
     "after": "countdown delay eta defer",
     "addresses": "broker broker_url connection url host port servers",
     "access_token": "token password",
@@ -44,7 +45,8 @@ _REPLACED = {
 }
 _UNITS = {
     **dict.fromkeys(("delay", "expires_in", "run_max", "lease", "every", "retry_for"), "in seconds or as a timedelta"),
-    **dict.fromkeys(("initial", "max", "after", "timeout", "drain"), "in seconds"),
+    **dict.fromkeys(("initial", "after", "timeout", "drain"), "in seconds"),
+    "max": "in seconds for a backoff, or in jobs for a claim",
     "run_at": "a datetime with a time zone",
     "max_attempts": "which includes the first attempt: 4 retries are max_attempts=5",
     "backoff": 'in seconds: {"initial": 1, "factor": 2, "max": 300}',

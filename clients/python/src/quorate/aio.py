@@ -477,17 +477,16 @@ class AsyncClient:
         *queues: str,
         types: Sequence[str] = (),
         max: int | None = None,
-        most: int = 1,
         wait: Seconds = 0,
         lease: Seconds | None = None,
         **ability: Unpack[Ability],
     ) -> list[AsyncClaimed]:
-        """Claim up to `max` (or `most`) jobs, strictly in the order of `queues`; of all that are not private if none is named.
+        """Claim up to `max` jobs (default: 1), strictly in the order of `queues`; of all that are not private if none is named.
 
         Waits up to `wait` for the first of them. Their leases are kept until they are ended, or this client is gone.
         """
         check_ability(ability, "a claim", "types", "max", "wait")
-        body = self._as_claim(queues, types, lease, **ability) | {"max": most if max is None else max}
+        body = self._as_claim(queues, types, lease, **ability) | {"max": 1 if max is None else max}
         items = await self._claim(body, min(milliseconds("wait", wait) / 1000, _WAIT_MAX))
         return await self._with_results(self._hold(body, items))
 

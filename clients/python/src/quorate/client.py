@@ -480,16 +480,15 @@ class Client:
         *queues: str,
         types: Sequence[str] = (),
         max: int | None = None,
-        most: int = 1,
         wait: Seconds = 0,
         lease: Seconds | None = None,
         **ability: Unpack[Ability],
     ) -> list[Claimed]:
-        """Claim up to `max` (or `most`) jobs, strictly in the order of `queues`; of all that are not private if none is named.
+        """Claim up to `max` jobs (default: 1), strictly in the order of `queues`; of all that are not private if none is named.
 
         Waits up to `wait` for the first of them. Their leases are kept until they are ended, or this client is gone.
         """
-        claimed = run(self._client.claim(*queues, types=types, max=max, most=most, wait=wait, lease=lease, **ability))
+        claimed = run(self._client.claim(*queues, types=types, max=max, wait=wait, lease=lease, **ability))
         return [Claimed(it) for it in claimed]
 
     def jobs(

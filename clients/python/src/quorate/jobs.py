@@ -36,8 +36,6 @@ class Backoff(TypedDict, total=False):
     initial: Seconds
     factor: float
     max: Seconds
-    #: Another name for `max`.
-    most: Seconds
     jitter: float
 
 
@@ -105,7 +103,7 @@ class Ability(TypedDict, total=False):
 
 _SPANS = {"delay": "delay_ms", "lease": "lease_ms", "expires_in": "expires_in_ms", "run_max": "run_max_ms"}
 _NAMES = {"id": "work_id", "type": "work_type"}
-_BACKOFF_SPANS = {"initial": "initial_ms", "max": "max_ms", "most": "max_ms"}
+_BACKOFF_SPANS = {"initial": "initial_ms", "max": "max_ms"}
 #: The fields of the HTTP API that a claim passes on unchanged.
 _CLAIM_FIELDS = {"node_id", "session", "request_id", "labels", "lease_ms", "queue", "work_type", "work_types", "capabilities"}
 
@@ -160,8 +158,6 @@ def _as_backoff(backoff: Any) -> dict[str, Any]:
     if not isinstance(backoff, Mapping):
         raise TypeError(f'backoff must be a dict in seconds, like {{"initial": 5, "factor": 2, "max": 300}}, got {backoff!r}')
     check_options((it for it in backoff if it not in ("initial_ms", "max_ms")), Backoff.__annotations__, "backoff")
-    if "max" in backoff and "most" in backoff:
-        raise ValueError("backoff has both `max` and its alias `most`; remove `most`")
     return {
         _BACKOFF_SPANS.get(key) or key: milliseconds(f"backoff[{key!r}]", it) if key in _BACKOFF_SPANS else it
         for key, it in backoff.items()
