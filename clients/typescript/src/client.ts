@@ -515,6 +515,7 @@ export class Client {
   /**
    * Makes a call that ends a job, and claims the worker's next job with it. Returns a list of one job, or an empty list. Throws
    * the errors of the call without a claim. For `Claimed`.
+   * @internal
    */
   async endAndClaim(
     path: string, body: string, { mustBegin = false, ...options }: NextClaimOptions, onResponse?: (response: unknown) => void,
@@ -527,34 +528,34 @@ export class Client {
     });
   }
 
-  /** Ends a job that is held, by its JSON. For `Claimed`. */
+  /** @internal Ends a job that is held, by its JSON. For `Claimed`. */
   async settle(body: string, follow?: RawJob[]): Promise<void> {
     const { then = [] } = await (follow ? afterDependencies(follow, () => this.#completes.put(body)) : this.#completes.put(body));
     for (const added of then as Record<string, unknown>[]) this.#addWarnings.hint(added);
   }
 
-  /** Returns a text without the access token. For `Claimed` and `Worker`. */
+  /** @internal Returns a text without the access token. For `Claimed` and `Worker`. */
   masked(text: string): string {
     return masked(text, this.#servers.access.accessToken);
   }
 
-  /** Whether the access token is read from a file, which may get another one. For `Worker`. */
+  /** @internal Whether the access token is read from a file, which may get another one. For `Worker`. */
   get hasTokenFile(): boolean {
     return this.#servers.access.tokenFile !== undefined;
   }
 
-  /** Tells the servers that a worker starts. For `Worker`. */
+  /** @internal Tells the servers that a worker starts. For `Worker`. */
   addWorker(worker: object, concurrency: number, stopping: AbortSignal): Promise<void> {
     this.#checkInline();
     return this.#presence.join(worker, concurrency, stopping);
   }
 
-  /** Tells the servers that a worker has stopped. For `Worker`. */
+  /** @internal Tells the servers that a worker has stopped. For `Worker`. */
   removeWorker(worker: object): Promise<void> {
     return this.#presence.leave(worker);
   }
 
-  /** Sends a command to the heartbeater. For `Claimed`. */
+  /** @internal Sends a command to the heartbeater. For `Claimed`. */
   keep(command: HeartbeatCommand): void {
     if (command.expectJobs === false && this.#heartbeater === undefined) return;
     const { urls, access } = this.#target;
@@ -571,7 +572,7 @@ export class Client {
     this.#heartbeater.send(command);
   }
 
-  /** Waits until the output of the jobs that have ended is stored, for a few seconds at most. For `Worker`. */
+  /** @internal Waits until the output of the jobs that have ended is stored, for a few seconds at most. For `Worker`. */
   async flushOutput(): Promise<void> {
     if (!this.#hasOutput || this.#heartbeater === undefined) return;
     const [flush, deadline] = [{ runStates: newRunStates(0), index: 0 }, now() + OUTPUT_FLUSH_TIMEOUT];
@@ -579,12 +580,12 @@ export class Client {
     while (runStateAt(flush) === RunState.Open && now() < deadline) await pause(10);
   }
 
-  /** Requeues the jobs that its workers haven't begun, and blocks meanwhile. For `Worker`. */
+  /** @internal Requeues the jobs that its workers haven't begun, and blocks meanwhile. For `Worker`. */
   leave(): void {
     this.#heartbeater?.leave?.();
   }
 
-  /** Lets a job go that has ended. For `Claimed`. */
+  /** @internal Lets a job go that has ended. For `Claimed`. */
   drop({ token }: Claimed): void {
     if (!this.#held.delete(token) || this.#gone.push(token) > 1) return;
     // A heartbeat that comes too late finds nothing, and nobody minds.

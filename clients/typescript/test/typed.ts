@@ -93,3 +93,7 @@ export async function inTransaction(pool: PoolClient & { totalCount: number; con
   await send.addInTransaction(pool, { to: "a" });
   return send.addInTransaction(await pool.connect(), { to: "a" });
 }
+
+// The declarations hide the methods that only the package calls.
+type Internal = "endAndClaim" | "settle" | "masked" | "hasTokenFile" | "addWorker" | "removeWorker" | "keep" | "flushOutput" | "leave" | "drop";
+export const hidesInternals: Extract<keyof App["client"], Internal> extends never ? true : false = true;
