@@ -31,8 +31,8 @@ def split(client: Client, cases: Iterable[Case]) -> list[list[Case]]:
     return [group[at : at + size] for group in groups.values() for at in range(0, len(group), size)]
 
 
-async def run_batch(server: Server, client: Client, cases: list[Case], upgraded: Client | None = None) -> None:
-    """Run cases to their end. With `upgraded`, the interruption replaces both the server and the client."""
+async def run_batch(server: Server, client: Client, cases: list[Case]) -> None:
+    """Run cases to their end."""
     folder = server.folder / f"{client.name}-{next(_numbers)}"
     folder.mkdir()
     for number, case in enumerate(cases):
@@ -52,25 +52,21 @@ async def run_batch(server: Server, client: Client, cases: list[Case], upgraded:
     ):
         worker, deadline = start(), monotonic() + _BATCH_TIMEOUT
         watchers: list[asyncio.Task[None]] = []
-        children = asyncio.create_task(run_children(server, env["CHILD_QUEUE"], cases)) if client.is_workflow else None
+        children = asyncio.create_task(run_children(server, env["CHILD_QUEUE"], cases))
         try:
             await asyncio.wait_for(proxy.has_worker.wait(), _STUCK_TIMEOUT)
             await _add(server, folder.name, cases)
+            watchers = [asyncio.create_task(_watch(server, it)) for it in cases]
             while not all(it.job for it in cases) and monotonic() < min(deadline, proxy.last_request + _STUCK_TIMEOUT):
-                if not watchers and not upgraded:
-                    watchers = [asyncio.create_task(_watch(server, it)) for it in cases]
                 await asyncio.sleep(0.02)
                 assert worker.child.poll() is None, f"the worker has exited: see {folder}/worker.log"
-                if children and children.done():
+                if children.done():
                     children.result()
                 is_idle = monotonic() > proxy.last_request + _IDLE_TIMEOUT and any(
                     "complete" in it.requests for it in proxy.held
                 )
                 if proxy.held and (is_idle or all(it.job or it in proxy.held for it in cases)):
                     await _interrupt(worker, proxy, cases)
-                    if upgraded:
-                        await _upgrade(server, upgraded, proxy, cases)
-                        client, upgraded = upgraded, None
                     worker, proxy.last_request = start(), monotonic()
             # The proxy may still be recording the requests that ended the jobs.
             proxy.resume(is_alive=True)
@@ -116,7 +112,7 @@ async def _watch(server: Server, case: Case) -> None:
 
 async def _interrupt(worker: Process, proxy: Proxy, cases: list[Case]) -> None:
     fault = cases[0].fault
-    if fault in ("drain", "upgrade"):
+    if fault == "drain":
         worker.child.terminate()
     else:
         for case in cases:
@@ -125,17 +121,8 @@ async def _interrupt(worker: Process, proxy: Proxy, cases: list[Case]) -> None:
     ended = asyncio.create_task(worker.ended())
     while not ended.done():
         # The pause makes it likely that the worker has noticed the signal. Either order must be correct.
-        await asyncio.wait([ended], timeout=1 if fault == "upgrade" else 0.1)
+        await asyncio.wait([ended], timeout=0.1)
         proxy.resume(is_alive="kill" not in fault)
     await ended
     if "kill" in fault:
         await proxy.end_leases()
-
-
-async def _upgrade(server: Server, client: Client, proxy: Proxy, cases: list[Case]) -> None:
-    for case in cases:
-        assert case.history()[-1][1:3] in (("report", "wait"), ("report", "release")), f"{case.path} isn't suspended"
-    await server.start(client.binary)
-    for case in cases:
-        if case.program["children"][1]["op"] == "wait":
-            await proxy.signal(case, "suspension")

@@ -7,6 +7,9 @@ from typing import Any, NamedTuple
 
 from programs import Node
 
+#: How often a step's execution fails.
+ERROR_RATE = 0.35
+
 
 class Event(NamedTuple):
     """A line of a history. The fencing token identifies the run, and is 0 outside runs.
@@ -28,7 +31,6 @@ class Case:
     program: Node
     fault: str = "none"
     at: int = 0
-    error_rate: float = 0.35
     #: The file of the history. Its name is the job's id.
     path: Path = field(default_factory=Path)
     requests: list[str] = field(default_factory=list)

@@ -179,8 +179,6 @@ def _end(case: Case, runs: list[_Run], client: Client) -> Iterator[str]:
     has_aged = (client.name, case.fault, job["state"], runs[-1].report().name) == ("shell", "age", "expired", "fail")
     if ("failed" if has_aged else job["state"]) != end.name or (end.name == "completed" and job["result"] != end.value):
         yield f"end: the job is {job['state']} with {job.get('result') or job.get('error')!r}, after `{end.name} {end.value}`"
-    if sum(len(it.of("checkpoint")) for it in runs) > 1 and case.fault == "upgrade":
-        yield "repeat: the checkpoint was lost"
 
 
 def _messages(case: Case, runs: list[_Run], history: list[Event]) -> Iterator[str]:

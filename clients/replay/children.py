@@ -3,7 +3,7 @@
 import asyncio
 from typing import Any
 
-from cases import Case
+from cases import ERROR_RATE, Case
 from processes import Server
 
 #: A result with this much padding doesn't fit into a wait's value, so the client must read the rows.
@@ -20,7 +20,7 @@ async def run_children(server: Server, queue: str, cases: list[Case]) -> None:
                 job, key = child["payload"].split()
                 case = by_id[job]
                 random = case.random(key, sum(it[1:3] == ("child", key) for it in case.history()))
-                outcome = f"{'error' if random.random() < case.error_rate * 0.6 else 'value'}-{random.randrange(20, 100)}"
+                outcome = f"{'error' if random.random() < ERROR_RATE * 0.6 else 'value'}-{random.randrange(20, 100)}"
                 case.log(0, "child", key, child["work_id"], outcome)
                 result = outcome + _PADDING * (random.random() < 0.25)
                 group.create_task(_finish(server, child, result, random.choice([0, 0, 0.01, 0.04, 0.15])))

@@ -95,8 +95,7 @@ class Server:
             self.port, self._peer_port = http.getsockname()[1], peer.getsockname()[1]
 
     async def start(self, binary: Path) -> None:
-        """Start or upgrade the server, and wait until it uses its newest log version."""
-        await self.stop()
+        """Start the server, and wait until it uses its newest log version."""
         addresses = ["--listen", f"{HOST}:{self.port}", "--peer-listen", f"{HOST}:{self._peer_port}"]
         self._process = Process([binary, "serve", "--data-dir", "data", *addresses], self.folder / "server.log")
         async with asyncio.timeout(60):
@@ -128,12 +127,11 @@ class Client:
     name: str
     folder: Path
     binary: Path
-    is_workflow: bool = True
     is_strict: bool = False
 
     @property
     def is_compiled(self) -> bool:
-        """Whether its interpreter is a program of its own. These clients are newer than release 0.5's steps."""
+        """Whether its interpreter is a program of its own."""
         return self.name in ("go", "rust")
 
     @property
@@ -144,7 +142,7 @@ class Client:
     @property
     def has_races(self) -> bool:
         """Whether its programs have races. The checker expects that losers keep running, but Rust drops them."""
-        return self.is_workflow and self.is_ordered and self.name != "rust"
+        return self.is_ordered and self.name != "rust"
 
     def start(self, folder: Path, slots: int, **env: str) -> Process:
         """Start a worker for the queue that has the folder's name."""
@@ -153,7 +151,7 @@ class Client:
             (folder / "queue").unlink(missing_ok=True)
             (folder / "queue").symlink_to(self.binary)
             env["PATH"] = f"{folder}:{os.environ['PATH']}"
-            flags = ["--slots", slots, "--no-gossip", *["--workflow"] * self.is_workflow]
+            flags = ["--slots", slots, "--no-gossip", "--workflow"]
             command = [self.binary, "worker", folder.name, *flags, "--", "bash", _INTERPRETERS / "worker.sh"]
         elif self.is_compiled:
             command = [_built_go() if self.name == "go" else self.binary.parent / "examples/replay-worker", *command]
@@ -163,4 +161,4 @@ class Client:
             env["PYTHONPATH"] = str(self.folder / "python/src")
             command = [sys.executable, _INTERPRETERS / "worker.py", "async" if self.is_ordered else "sync", *command]
         env["STRICT"] = "1" * self.is_strict
-        return Process(command, folder / "worker.log", WORKFLOW="1" * self.is_workflow, GORACE="halt_on_error=1", **env)
+        return Process(command, folder / "worker.log", GORACE="halt_on_error=1", **env)

@@ -32,20 +32,17 @@ def is_sequential(program: Node) -> bool:
 class Generator:
     """Generates one program from a seed."""
 
-    def __init__(self, seed: int, *, is_workflow: bool, has_races: bool = False) -> None:
-        self._random, self._is_workflow, self._has_races = Random(seed), is_workflow, has_races
+    def __init__(self, seed: int, *, has_races: bool = False) -> None:
+        self._random, self._has_races = Random(seed), has_races
         self._names, self._may_wait = 0, True
 
     def program(self) -> Node:
-        """Return a program. Those of ordinary tasks are sequential, and their outcomes don't depend on timing."""
+        """Return a program."""
         random = self._random
         parts = [self._tree(random.randint(1, 3)) for _ in range(random.randint(1, 2))]
         parts.insert(random.randint(0, len(parts)), self._step())
         if random.random() < 0.2:  # An error outside steps, once.
             parts.insert(random.randint(1, len(parts)), node("glitch"))
-        if not self._is_workflow:
-            parts.insert(random.randint(0, len(parts)), node("checkpoint"))
-            return node("sequence", *parts)
         if random.random() < 0.2:  # A deployment removes this step after its first call.
             parts.insert(int(is_sequential(parts[0])), node("removed", node("step", name="removed", attempts=None)))
         if random.random() < 0.2:
@@ -54,22 +51,17 @@ class Generator:
             parts.append(node("receive", name="closing", topics=TOPICS, ms=20, close=True))
         return node("sequence", *parts)
 
-    def suspended(self, op: str) -> Node:
-        """Return a program whose first suspension is a sleep, a wait or a checkpoint."""
-        return node("sequence", self._step(), node(op, name="suspension", ms=5000), self._tree(2))
-
     def _name(self, op: str) -> str:
         self._names += 1
         return f"{op}{self._names}"
 
     def _step(self) -> Node:
-        return node("step", name=self._name("step"), attempts=self._random.choice([1, 2, None]) if self._is_workflow else None)
+        return node("step", name=self._name("step"), attempts=self._random.choice([1, 2, None]))
 
     def _wait(self) -> Node:
         random = self._random
-        op = random.choice(["sleep", "wait"] + ["receive"] * 2 * self._is_workflow)
-        # An ordinary sleep must always release its job, and a script on a busy machine can take 2 s to do that.
-        ms = random.choice([0, 20, 100]) if self._is_workflow else 3000
+        op = random.choice(["sleep", "wait", "receive", "receive"])
+        ms = random.choice([0, 20, 100])
         return node(op, name=self._name(op), ms=ms, topics=random.sample(TOPICS, random.randint(1, 2)), close=False)
 
     def _set(self) -> Node:
@@ -82,10 +74,10 @@ class Generator:
     def _tree(self, depth: int) -> Node:
         random = self._random
         if depth == 0 or random.random() < 0.15:
-            if self._is_workflow and self._may_wait and random.random() < 0.2:
+            if self._may_wait and random.random() < 0.2:
                 return self._set()
             return self._wait() if self._may_wait and random.random() < 0.3 else self._step()
-        op = random.choice(["sequence", "if", "try", "try"] + ["all"] * 2 * self._is_workflow + ["race"] * 2 * self._has_races)
+        op = random.choice(["sequence", "if", "try", "try", "all", "all"] + ["race"] * 2 * self._has_races)
         children = []
         for _ in range(3 if op == "if" else 2):
             children.append(child := self._tree(depth - 1))

@@ -7,7 +7,7 @@ from contextlib import closing, suppress
 from time import monotonic
 from typing import Any
 
-from cases import Case
+from cases import ERROR_RATE, Case
 from processes import HOST, Server, message, read_message
 from programs import SETS, TOPICS
 
@@ -22,7 +22,7 @@ FAULTS = {
     "shutdown": "execute",  # SIGTERM reaches the worker, its scripts and their steps.
     "age": "backoff",  # A step's backoff exceeds the queue's maximum age.
 }
-_PATTERNS = FAULTS | {"none": "", "upgrade": "wait|checkpoint"}
+_PATTERNS = FAULTS | {"none": ""}
 MAX_AGE_MS = 6000
 #: How long a job is released in a shortage. The clients' own 5 s would only slow the test down.
 _SHORTAGE_DELAY_MS = 50
@@ -60,7 +60,7 @@ class Proxy:
             job, token, name = line.decode().split()
             case = self._cases[job]
             random = case.random(name, sum(it[1:3] == ("execute", name) for it in case.history()))
-            fails = random.random() < case.error_rate and name != "removed"
+            fails = random.random() < ERROR_RATE and name != "removed"
             outcome = f"{random.choice(self._errors) if fails else 'value'}-{random.randrange(20, 100)}"
             case.log(token, "execute", name, outcome)
             await self._arrive(case, "execute", token)
@@ -185,7 +185,7 @@ class Proxy:
         if case.interrupted_at is not None and case.fault.startswith("shortage"):
             left = case.interrupted_at + case.random("shortage", case.at).choice([1, 2, 3, 5, 8, 13]) - number
             fault = "shortage" if left > 0 else "kill-before" if left == 0 and case.fault == "shortage-kill" else None
-        if fault in ("kill-before", "drain", "shutdown", "upgrade"):
+        if fault in ("kill-before", "drain", "shutdown"):
             await self._hold(case)
         if (random := case.random("message", number)).random() < 0.15 and "receive" in str(case.program):
             topic, value = random.choice(TOPICS), f"message-{number}"

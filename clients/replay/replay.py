@@ -29,9 +29,8 @@ from proxy import FAULTS
 
 
 def _case(client: Client, seed: int, fault: str = "none", at: int = 0) -> Case:
-    generator = (deploys.DeployGenerator if client.is_strict else Generator)(
-        seed, is_workflow=client.is_workflow, has_races=client.has_races
-    )
+    kind = deploys.DeployGenerator if client.is_strict else Generator
+    generator = kind(seed, has_races=client.has_races)
     return Case(seed, generator.program(), fault, at)
 
 
@@ -75,7 +74,7 @@ class _Test:
             print(f"{texts[0]}\n  history: {case.path}")
             if client.is_strict:
                 print(f"  replay.py deploy {client.name} --seed {case.seed} --programs 1")
-            elif case.fault != "upgrade":
+            else:
                 print(f"  replay.py one {client.name} --seed {case.seed} --fault {case.fault} --at {case.at}")
         for case in list(found)[:1]:
             print(for_shell(case.program), case.path.read_text(), sep="\n\n")
@@ -121,9 +120,6 @@ class _Test:
             ]
             return self._judge(client, plain + await self._run(server, client, cases))
 
-    def _released(self, client: Client) -> Client:
-        return Client(client.name, self._options.released / "clients", self._options.released / "queue", is_workflow=False)
-
     async def _uninterrupted(self, client: Client, turn: int = 0) -> list[Case]:
         async with self._server(client) as server:
             return await self._run(server, client, [_case(client, seed + turn * len(self._seeds)) for seed in self._seeds])
@@ -145,38 +141,6 @@ class _Test:
             results.append(is_caught)
         return all(results)
 
-    async def control(self, client: Client) -> bool:
-        """Expect the checker to find that release 0.5 forgets a handled error, and takes another branch."""
-        return self._judge(client, await self._uninterrupted(self._released(client)), "branch")
-
-    async def compare(self, client: Client) -> bool:
-        """Compare the calls, attempts and results of ordinary tasks with release 0.5."""
-
-        def behaviour(case: Case) -> object:
-            events = [
-                it[1:] for it in case.history() if it.kind in ("begin", "call", "execute", "outcome", "checkpoint", "end")
-            ]
-            return events, case.job["state"], case.job.get("result")
-
-        old, new = (
-            await self._uninterrupted(self._released(client)),
-            await self._uninterrupted(replace(client, is_workflow=False)),
-        )
-        different = [f"diff {a.path} {b.path}" for a, b in zip(old, new, strict=True) if behaviour(a) != behaviour(b)]
-        print(f"{client.name}: {len(different)} of {len(old)} programs differ", *different[:10], sep="\n  ")
-        return not different
-
-    async def upgrade(self, client: Client) -> bool:
-        """Suspend jobs on release 0.5, upgrade, and finish them as ordinary tasks and as workflows."""
-        done, released, ops = list[Case](), self._released(client), ["sleep", "wait", "checkpoint"]
-        for is_workflow in (False, True):
-            programs = {seed: Generator(seed, is_workflow=False).suspended(ops[seed % 3]) for seed in self._seeds}
-            cases = [Case(seed, program, "upgrade", error_rate=0) for seed, program in programs.items()]
-            async with self._workers, self._server(released) as server:
-                await run_batch(server, released, cases, replace(client, is_workflow=is_workflow))
-            done += cases
-        return self._judge(client, done)
-
 
 async def _main() -> bool:
     def path(text: str) -> Path:
@@ -194,17 +158,12 @@ async def _main() -> bool:
     binary = os.environ.get("QUEUE_BIN", CLIENTS_FOLDER.parent / "target/debug/queue")
     parser.add_argument("--queue-bin", type=path, default=binary, help="default: QUEUE_BIN, or the debug build")
     parser.add_argument("--clients", type=path, default=CLIENTS_FOLDER, help="another copy of the folder `clients`")
-    parser.add_argument("--released", type=path, help="a folder with `queue` and the built `clients` of release 0.5")
     options = parser.parse_args()
-    if options.test in ("control", "compare", "upgrade") and not options.released:
-        parser.error(f"{options.test} requires --released")
     test = _Test(options, folder := Path(tempfile.mkdtemp(prefix="replay-")))
     clients = [Client(name, options.clients, options.queue_bin) for name in CLIENTS if options.client in (None, name)]
     if not (options.client or shutil.which("go")):
         print("go: skipped, because it isn't on the PATH")
         clients = [it for it in clients if it.name != "go"]
-    if options.test in ("control", "compare", "upgrade"):
-        clients = [it for it in clients if not it.is_compiled]
     if has_passed := all(await asyncio.gather(*(tests[options.test](test, it) for it in clients))):
         shutil.rmtree(folder, ignore_errors=True)
     return has_passed

@@ -7,10 +7,9 @@ const { text } = require("node:stream/consumers");
 
 const [client, queue, slots] = process.argv.slice(2);
 const quorate = require(client);
-const workflow = Boolean(process.env.WORKFLOW);
 const ERRORS = { error: RangeError, refuse: quorate.Refuse, retry: quorate.Retry };
 const classOf = (outcome) => ERRORS[outcome.split("-")[0]];
-const isFailure = (error) => (workflow ? [quorate.StepFailed] : Object.values(ERRORS)).some((it) => error instanceof it);
+const isFailure = (error) => error instanceof quorate.StepFailed;
 
 async function work(job) {
   const log = (...words) => appendFileSync(job.id, `${job.token} ${words.join(" ")}\n`);
@@ -57,8 +56,8 @@ async function work(job) {
       return value;
     } catch (error) {
       if (!isFailure(error)) throw error;
-      const isOfChild = workflow && error instanceof quorate.ChildFailed;
-      if (workflow && !isOfChild) assert.equal(error.type, classOf(error.message).name);
+      const isOfChild = error instanceof quorate.ChildFailed;
+      if (!isOfChild) assert.equal(error.type, classOf(error.message).name);
       log(onError, isOfChild ? error.outcome.error : error.message);
       throw error;
     }
@@ -99,9 +98,6 @@ async function work(job) {
         if (!isFirst("end glitch")) return "";
         log("end glitch");
         throw new Error("glitch");
-      case "checkpoint":
-        if ((await job.lastCheckpoint()) !== 7) await job.checkpoint(7);
-        return "";
       case "restart":
         if ((await job.lastCheckpoint()) === 7) return "";
         log("end restart");
@@ -111,8 +107,8 @@ async function work(job) {
     }
   }
 
-  log("begin", workflow ? job.restarts : 0, job.attempt);
+  log("begin", job.restarts, job.attempt);
   return logged(evaluate(job.payload), "end completed", "end failed");
 }
 
-void new quorate.Worker(queue, work, { concurrency: Number(slots), ...(workflow && { workflow }), ...(process.env.STRICT && { strict: true }) }).run();
+void new quorate.Worker(queue, work, { concurrency: Number(slots), workflow: true, ...(process.env.STRICT && { strict: true }) }).run();

@@ -13,10 +13,8 @@ from typing import Any
 import quorate
 
 Node = dict[str, Any]
-IS_WORKFLOW = bool(os.environ["WORKFLOW"])
 STEPS = ("127.0.0.1", int(os.environ["STEP_PORT"]))
 ERRORS: dict[str, type[Exception]] = {"error": ArithmeticError, "refuse": quorate.Refuse, "retry": quorate.Retry}
-FAILURES: tuple[type[Exception], ...] = (quorate.StepFailed,) if IS_WORKFLOW else tuple(ERRORS.values())
 
 
 def _returned(outcome: str) -> str:
@@ -26,8 +24,6 @@ def _returned(outcome: str) -> str:
 
 
 def _word(error: Any) -> str:
-    if not IS_WORKFLOW:
-        return str(error)
     if isinstance(error, quorate.ChildFailed):
         assert error.outcome is not None
         return str(error.outcome.error)
@@ -42,7 +38,7 @@ def _joined(words: list[str]) -> str:
 class _Run:
     def __init__(self, job: Any) -> None:
         self.job = job
-        self.log("begin", job.restarts if IS_WORKFLOW else 0, job.attempt)
+        self.log("begin", job.restarts, job.attempt)
 
     def log(self, *words: object) -> None:
         with Path(self.job.id).open("a") as file:
@@ -56,7 +52,7 @@ class _Run:
     def logging_errors(self, kind: str, name: str) -> Iterator[None]:
         try:
             yield
-        except FAILURES as error:
+        except quorate.StepFailed as error:
             self.log(kind, name, _word(error))
             raise
 
@@ -100,7 +96,7 @@ class _Run:
             case "try":
                 try:
                     return self.evaluate(children[0])
-                except FAILURES:
+                except quorate.StepFailed:
                     value = self.evaluate(children[1])
                     if node["rethrows"]:
                         raise
@@ -109,7 +105,7 @@ class _Run:
                 with ThreadPoolExecutor() as pool:
                     branches = [pool.submit(self.evaluate, it) for it in children]
                 for branch in branches:
-                    if not isinstance(branch.exception(), FAILURES):
+                    if not isinstance(branch.exception(), quorate.StepFailed):
                         branch.result()  # Another branch's error must not hide a suspension.
                 return "".join(it.result() for it in branches)
             case "removed" if self.is_first("call removed"):
@@ -117,8 +113,6 @@ class _Run:
             case "glitch" if self.is_first("end glitch"):
                 self.log("end", "glitch")
                 raise RuntimeError("glitch")
-            case "checkpoint" if self.job.last_checkpoint() != 7:
-                self.job.checkpoint(7)
             case "restart" if self.job.last_checkpoint() != 7:
                 self.log("end", "restart")
                 self.job.restart(7)
@@ -147,7 +141,7 @@ class _Run:
             case "try":
                 try:
                     return await evaluate(children[0])
-                except FAILURES:
+                except quorate.StepFailed:
                     value = await evaluate(children[1])
                     if node["rethrows"]:
                         raise
@@ -171,8 +165,6 @@ class _Run:
                 await evaluate(children[0])
             case "glitch":
                 self.evaluate(node)
-            case "checkpoint" if await self.job.last_checkpoint() != 7:
-                await self.job.checkpoint(7)
             case "restart" if await self.job.last_checkpoint() != 7:
                 self.log("end", "restart")
                 await self.job.restart(7)
@@ -217,7 +209,7 @@ async def _work_async(job: Any) -> str:
 
 if __name__ == "__main__":
     mode, queue, slots = sys.argv[1:]
-    options: dict[str, Any] = {"workflow": True} if IS_WORKFLOW else {}
+    options: dict[str, Any] = {"workflow": True}
     options |= {"strict": True} if os.environ["STRICT"] else {}
     function = _work if mode == "sync" else _work_async
     quorate.Worker(function, queue, concurrency=int(slots), **options).run()

@@ -80,10 +80,10 @@ evaluate() {
       ;;
     removed) if is_first "call removed"; then evaluate "$2" >/dev/null; fi ;;
     glitch) if is_first "end glitch"; then log end glitch && return 1; fi ;;
-    checkpoint | restart)
+    restart)
       value=$(queue checkpoint) || return
       [ "$value" != 7 ] || return 0
-      if [ "$1" = restart ]; then log end restart && queue continue-as-new --state 7; else queue checkpoint --set 7; fi
+      log end restart && queue continue-as-new --state 7
       ;;
     step) call "$@" -- "$BASH" "$0" execute "$2" ;;
     gather) gather "${@:2}" ;;
