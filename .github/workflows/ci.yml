@@ -22,7 +22,8 @@ jobs:
       options: --privileged --init
     steps:
       - uses: actions/checkout@v5
-        with: {persist-credentials: false}
+        # The upgrade checks build old releases from their commits.
+        with: {persist-credentials: false, fetch-depth: 0}
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup component add clippy rustfmt
       # For actionlint, Compose, cargo-deny and cargo-nextest.

@@ -21,7 +21,8 @@ jobs:
       parts: ${{ steps.list.outputs.parts }}
     steps:
       - uses: actions/checkout@v5
-        with: {persist-credentials: false}
+        # The upgrade checks build old releases from their commits.
+        with: {persist-credentials: false, fetch-depth: 0}
       - id: list
         # Naming the shell turns on pipefail.
         shell: bash

@@ -161,7 +161,6 @@ has_letter() { follow n4 "$mailer; queue get letter"; says pending; }
 
 section "an upgrade with a way back"
 follow n1 "$(upgrade 'queue backup')"
-follow n1 "$(upgrade 'dpkg-deb')"; says yes
 set_on n1 "$(upgrade 'hold_upgrade = true')"
 # The installed package passes for an earlier one.
 sed -i '/^Package: quorate$/,/^$/s/^Version: .*/Version: 0.0.1-1/' "$dir"/n[123]/var/lib/dpkg/status

@@ -72,10 +72,8 @@ pub(crate) struct ClientContext {
     pub(crate) prefix: String,
     /// Whether only this run uses the cluster.
     pub(crate) is_alone: bool,
-    /// Whether all nodes know `next`: releases up to 0.2 refuse it.
-    pub(crate) knows_next: bool,
-    /// Whether all nodes know `unstarted`: releases up to 0.4 refuse it.
-    pub(crate) knows_unstarted: AtomicBool,
+    /// Whether the nodes run a release before 0.7 at first, which may refuse `next` and `unstarted`.
+    pub(crate) has_old_release: bool,
     /// Whether to stop starting new calls.
     pub(crate) is_over: AtomicBool,
     pub(crate) shared_jobs: Arc<SharedJobs>,
@@ -100,8 +98,7 @@ impl ClientContext {
             workload: Workload::Mixed,
             prefix: String::new(),
             is_alone: true,
-            knows_next: false,
-            knows_unstarted: AtomicBool::new(false),
+            has_old_release: false,
             is_over: AtomicBool::new(false),
             shared_jobs: Arc::default(),
             downstream: DownstreamStore::default(),
@@ -476,12 +473,12 @@ impl Client for RecordingClient {
         }
     }
 
-    fn knows_unstarted(&self) -> bool {
-        self.context.knows_unstarted.load(Ordering::Relaxed)
+    fn has_old_release(&self) -> bool {
+        self.context.has_old_release
     }
 
     fn claims_next(&mut self) -> bool {
-        self.context.knows_next && self.random.below(2) == 0
+        !self.has_old_release() && self.random.below(2) == 0
     }
 
     async fn execute_with_claim(&mut self, end: &Call, claim: &Call) -> Option<Value> {

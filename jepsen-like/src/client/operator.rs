@@ -65,7 +65,8 @@ impl RecordingClient {
     async fn pause(&mut self, existing: &BTreeSet<String>) {
         let pause = self.on_some_queue(OperationKind::Pause);
         let queue = pause.queue.as_ref().expect("it is of a queue");
-        if !existing.contains(queue) && self.has_log_before_version_8().await {
+        // Old releases make a queue private if it is paused before its first job, which S11 would report.
+        if !existing.contains(queue) && self.context.has_old_release {
             return;
         }
         self.ask(&pause).await;
@@ -76,15 +77,6 @@ impl RecordingClient {
                 return;
             }
         }
-    }
-
-    /// Whether the cluster may follow older rules, as during an upgrade. These make a queue private if it is paused
-    /// before its first job, which S11 would report.
-    async fn has_log_before_version_8(&mut self) -> bool {
-        let call = Call { path: "/status".to_owned(), ..Call::status("") };
-        let Ok(response) = self.send(&call).await else { return true };
-        let status: Value = serde_json::from_slice(&response.body).unwrap_or_default();
-        status["log_version"]["in_force"].as_u64() < Some(8)
     }
 
     fn on_some_queue(&mut self, f: OperationKind) -> Call {

@@ -124,16 +124,6 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Whether the builds of all nodes know log version 7. A new cluster switches straight to the latest version.
-    pub(crate) fn knows_version_7(&self) -> Result<bool, RunError> {
-        self.eventually("all nodes report their log version", || {
-            self.nodes.iter().try_fold(true, |all, node| {
-                let status = self.control.get(node.http, "/status")?;
-                Some(all && status["log_version"]["known"].as_u64() >= Some(7))
-            })
-        })
-    }
-
     /// Starts all nodes and waits until they are one settled cluster.
     pub(crate) fn start(
         plan: &ClusterConfig,

@@ -35,11 +35,8 @@ const LONG_LEASE_MS: u64 = 30_000;
 pub(crate) struct ResumingTraffic(BackgroundThread<ResumingClient>);
 
 impl ResumingTraffic {
-    /// Creates the queue and starts the thread. Returns `None` for a release whose jobs can't resume.
-    pub(crate) fn start(cluster: &Cluster) -> Result<Option<Self>, RunError> {
-        if !cluster.knows_version_7()? {
-            return Ok(None);
-        }
+    /// Creates the queue and starts the thread.
+    pub(crate) fn start(cluster: &Cluster) -> Result<Self, RunError> {
         let nodes: Vec<_> = cluster.nodes.iter().map(|node| node.http).collect();
         cluster.eventually("the queue of resuming jobs is created", || {
             let (path, body) = (format!("/queues/{QUEUE}"), json!({"private": true}).to_string());
@@ -55,7 +52,7 @@ impl ResumingTraffic {
             }
             client
         })?;
-        Ok(Some(Self(thread)))
+        Ok(Self(thread))
     }
 
     /// Ends the thread.

@@ -49,7 +49,6 @@ pub(crate) struct SqsTraffic {
     sent: Vec<Vec<Message>>,
     calls: Vec<BTreeMap<String, Message>>,
     last: SqsClient,
-    deletes_dead_letters: bool,
 }
 
 struct SqsClient {
@@ -95,7 +94,6 @@ impl SqsTraffic {
                 return Ok(None);
             }
         }
-        let deletes_dead_letters = cluster.knows_version_7()?;
         let (mut senders, mut receivers) = (vec![], vec![]);
         for (number, queue) in SENDERS.into_iter().enumerate() {
             let client = client(number)?;
@@ -108,14 +106,7 @@ impl SqsTraffic {
             receivers
                 .push(BackgroundThread::start("receiver", move |is_over| client.work(&is_over))?);
         }
-        Ok(Some(Self {
-            senders,
-            receivers,
-            sent: vec![],
-            calls: vec![],
-            last,
-            deletes_dead_letters,
-        }))
+        Ok(Some(Self { senders, receivers, sent: vec![], calls: vec![], last }))
     }
 
     /// Ends the threads.
@@ -139,12 +130,12 @@ impl SqsTraffic {
                     message.deletes.extend(calls.deletes);
                 }
             }
-            let (is_group, deletes_dead_letters) = (queue == FIFO, self.deletes_dead_letters);
+            let is_group = queue == FIFO;
             self.last.recorder.watch(|t| {
                 Some(Record::Messages(SqsSenderRecord {
                     t,
                     is_group,
-                    deletes_dead_letters,
+                    deletes_dead_letters: true,
                     messages,
                 }))
             });

@@ -166,8 +166,6 @@ impl Run<'_> {
         let recorder = self.recorder;
         let context = Arc::new(ClientContext {
             workload: self.arguments.workload,
-            knows_next: true,
-            knows_unstarted: cluster.knows_version_7()?.into(),
             // Otherwise they would claim the jobs of the command workers.
             is_alone: !self.choice.classes.contains(&FaultClass::Worker),
             work_token,
@@ -186,9 +184,6 @@ impl Run<'_> {
             print_progress("left out: S31: this `queue` refuses the calls of SQS");
         }
         let resuming = ResumingTraffic::start(cluster)?;
-        if resuming.is_none() {
-            print_progress("left out: S32: the jobs of this `queue` can't resume");
-        }
         let has_tokens = revocation::begin(cluster)?;
         let audit = has_tokens.then(|| audit::begin(cluster, revocation::NAMES[0])).transpose()?;
         let first_term = cluster.greatest_term();
@@ -213,7 +208,7 @@ impl Run<'_> {
             pressure.stop();
         }
         sqs.iter_mut().for_each(SqsTraffic::stop);
-        let resuming = resuming.map(ResumingTraffic::stop);
+        let resuming = resuming.stop();
         drain(cluster, recorder, asked, None)?;
         self.results.terms_begun = cluster.greatest_term().saturating_sub(first_term);
         print_progress(
@@ -227,7 +222,7 @@ impl Run<'_> {
             pressure.finish(cluster, recorder)?;
         }
         sqs.into_iter().for_each(SqsTraffic::finish);
-        resuming.map_or(Ok(()), |client| client.finish(cluster, recorder))?;
+        resuming.finish(cluster, recorder)?;
         if has_tokens {
             revocation::finish(cluster, recorder)?;
         }

@@ -26,8 +26,10 @@ pub trait Client {
     /// Makes a call, and repeats it under the same identity while its outcome is unknown. Returns the response of a
     /// success.
     fn execute(&mut self, call: &Call) -> impl Future<Output = Option<Value>>;
-    /// Whether all servers accept `unstarted` and `reason` in a release.
-    fn knows_unstarted(&self) -> bool;
+    /// Whether the servers may refuse `unstarted` and `reason` in a release.
+    fn has_old_release(&self) -> bool {
+        false
+    }
     /// Whether to claim the next job with the completion of this one.
     fn claims_next(&mut self) -> bool {
         false

@@ -122,7 +122,7 @@ async fn act(
         WorkerAction::BackOff => call(client, OperationKind::Fail, json!({})).await,
         WorkerAction::GiveUp => call(client, OperationKind::Fail, json!({"retry": false})).await,
         WorkerAction::Release => {
-            let is_unstarted = client.knows_unstarted() && client.random().below(2) == 0;
+            let is_unstarted = !client.has_old_release() && client.random().below(2) == 0;
             let args = if is_unstarted {
                 json!({"unstarted": true, "reason": "prefetched"})
             } else {

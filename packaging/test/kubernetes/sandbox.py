@@ -21,7 +21,7 @@ def build_images(queue: Path, released: Path | None) -> None:
     """Prepare the programs of each image. The Containerfile's base image has only Debian's required packages."""
     STORAGE.mkdir()
     STORAGE.chmod(0o777)
-    programs = {"current": queue, "0.5.0": released and released / "queue", "tools": shutil.which("rclone")}
+    programs = {"current": queue, "0.7.0": released and released / "queue", "tools": shutil.which("rclone")}
     for image, program in programs.items():
         if program:
             sh(f"install -D {shlex.quote(str(program))} {IMAGES}/{image}/{'rclone' if image == 'tools' else 'queue'}")
@@ -62,7 +62,7 @@ class Sandbox:
         """Return the script that prepares a container's root folder."""
         root, metadata = self.folder / container["name"], self.pod["metadata"]
         name, _, tag = container["image"].rpartition("/")[2].partition(":")
-        image = "tools" if name != "quorate" else tag if tag == "0.5.0" else "current"
+        image = "tools" if name != "quorate" else tag if tag == "0.7.0" else "current"
         binds = [("/usr", "/usr", "ro"), (IMAGES / image, "/usr/local/bin", "ro"), (STORAGE, "/storage", "rw")]
         binds += [(IMAGES / "base", "/usr/bin", "ro")] * (image != "tools")
         for mount in container.get("volumeMounts", []):

@@ -17,7 +17,7 @@ from system import HOME, attempt, sh, stays_true, wait_for
 from user import Load, Namespace, block, say
 
 RELEASED = Path(os.environ["RELEASED"]) if "RELEASED" in os.environ else None
-OLD_IMAGE = "registry.example.org/quorate:0.5.0"
+OLD_IMAGE = "registry.example.org/quorate:0.7.0"
 CHART = "packaging/helm/quorate"
 UPGRADE = f"helm upgrade quorate {CHART} --reset-then-reuse-values"
 #: The seconds that an empty server waits before it joins.
@@ -261,14 +261,14 @@ def integrations() -> None:
 
 
 def install_release(name: str) -> tuple[Namespace, Load]:
-    """Install release 0.5 with its manifest, and start the load."""
+    """Install release 0.7 with its manifest, and start the load."""
     assert RELEASED, "set RELEASED"
     it = Namespace(name)
     it.run(block("keygen --cluster cluster.key").partition("helm install")[0])
-    it.run(f"sed 's|image: quorate$|image: {OLD_IMAGE}|' {RELEASED}/quorate.yaml | kubectl apply --filename -")
+    it.run(f"sed 's|quorate:0.7.0|{OLD_IMAGE}|' {RELEASED}/quorate.yaml | kubectl apply --filename -")
     it.await_voters(3)
     it.run(block("token app"))
-    assert versions(it) == {("0.5.0", 7)}
+    assert versions(it) == {("0.7.0", 9)}
     return it, Load(it)
 
 
@@ -285,7 +285,7 @@ def current_version() -> tuple[str, int]:
 
 
 def released_manifest_to_manifest() -> None:
-    """Upgrade release 0.5 in place with `kubectl apply`, grow it by hand, and adopt it with fewer replicas."""
+    """Upgrade release 0.7 in place with `kubectl apply`, grow it by hand, and adopt it with fewer replicas."""
     it, load = install_release("apply")
     it.run(block("kubernetes/quorate.yaml"))
     wait_for("the new log version", lambda: versions(it) == {current_version()})
@@ -295,16 +295,16 @@ def released_manifest_to_manifest() -> None:
     for n in (3, 4):
         it.run(block("queue add-voter").replace("-3", f"-{n}"))
     it.await_voters(5)
-    it.run(block("--take-ownership").replace("0.5.0", current_version()[0]))
+    it.run(block("--take-ownership").replace("0.7.0", current_version()[0]))
     it.await_voters(3)
     load.step("added two voters by hand; an adoption with three replicas removed them")
     load.finish()
 
 
 def released_manifest_to_chart() -> None:
-    """Adopt release 0.5 into Helm, upgrade it with a hold, roll it back, and upgrade it for good."""
+    """Adopt release 0.7 into Helm, upgrade it with a hold, roll it back, and upgrade it for good."""
     it, load = install_release("adopt")
-    old, held = ("0.5.0", 7), (current_version()[0], 7)
+    old, held = ("0.7.0", 9), (current_version()[0], 9)
     for step, commands, version in [
         ("adopted", block("--take-ownership"), old),
         ("upgraded with a hold", block("holdUpgrade=true"), held),

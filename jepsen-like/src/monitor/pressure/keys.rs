@@ -62,19 +62,14 @@ impl UniqueJobProducer {
 }
 
 /// The record of each key, from all adds and the listed jobs of the queue.
-pub(super) fn records(
-    t: u64,
-    supersedes: bool,
-    sent: Vec<SentAdd>,
-    jobs: &[Value],
-) -> Vec<UniqueKeyRecord> {
+pub(super) fn records(t: u64, sent: Vec<SentAdd>, jobs: &[Value]) -> Vec<UniqueKeyRecord> {
     let mut keys = BTreeMap::<String, UniqueKeyRecord>::new();
     for (key, mode, add) in sent {
         let empty = || UniqueKeyRecord {
             t,
             key: key.clone(),
             mode,
-            supersedes,
+            supersedes: true,
             adds: vec![],
             jobs: vec![],
         };

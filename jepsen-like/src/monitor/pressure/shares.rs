@@ -26,7 +26,6 @@ pub(super) fn burst(number: usize, config: &TrafficConfig) -> Value {
 pub(super) fn records(
     t: u64,
     config: &TrafficConfig,
-    has_refunds: bool,
     mut noted: ShareGrantsByToken,
     jobs: &[Value],
 ) -> Vec<ShareRecord> {
@@ -58,7 +57,7 @@ pub(super) fn records(
                 claimed_ms: number(&attempt["claimed_at_ms"]),
                 ended_ms: attempt["ended_at_ms"].as_u64(),
                 pause_until_ms: granted.and_then(|granted| granted.pause_until_ms),
-                is_refunded: has_refunds && is_unstarted && attempt["end"] == "released",
+                is_refunded: is_unstarted && attempt["end"] == "released",
             });
         }
     }

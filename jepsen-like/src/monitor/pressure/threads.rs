@@ -85,8 +85,6 @@ struct SharedState {
     nodes: Vec<SocketAddr>,
     token: Option<String>,
     seed: u64,
-    /// Whether the cluster follows log version 7 or a later one.
-    has_version_7: bool,
     begun: Instant,
     /// How many adds with a key have begun, and how many may.
     adds: AtomicUsize,
@@ -116,7 +114,6 @@ impl KeyAndShareTraffic {
             nodes: cluster.nodes.iter().map(|node| node.http).collect(),
             token,
             seed,
-            has_version_7: cluster.knows_version_7()?,
             begun: Instant::now(),
             adds: AtomicUsize::new(0),
             adds_allowed: AtomicUsize::new(0),
@@ -157,7 +154,7 @@ impl KeyAndShareTraffic {
     /// Claims the jobs that still wait, and records every key and share. The cluster must be healed.
     pub(crate) fn finish(mut self, cluster: &Cluster, recorder: &Recorder) -> Result<(), RunError> {
         self.stop();
-        let (config, has_version_7) = (&self.shared.config, self.shared.has_version_7);
+        let config = &self.shared.config;
         let mut worker = self.shared.worker(config.key_workers + config.share_workers)?;
         for queue in [KEYS, SHARES] {
             let waiting = format!("/work/count?queue={queue}&state=pending,scheduled");
@@ -169,14 +166,8 @@ impl KeyAndShareTraffic {
             }
         }
         self.grants.append(&mut worker.grants);
-        let keys = keys::records(recorder.now(), has_version_7, self.sent, &list(cluster, KEYS)?);
-        let shares = shares::records(
-            recorder.now(),
-            config,
-            has_version_7,
-            self.grants,
-            &list(cluster, SHARES)?,
-        );
+        let keys = keys::records(recorder.now(), self.sent, &list(cluster, KEYS)?);
+        let shares = shares::records(recorder.now(), config, self.grants, &list(cluster, SHARES)?);
         let records =
             keys.into_iter().map(Record::Key).chain(shares.into_iter().map(Record::Share));
         records.for_each(|record| recorder.watch(|_| Some(record)));
@@ -195,7 +186,7 @@ impl SharedState {
 
     fn worker(&self, number: usize) -> Result<Worker, RunError> {
         let random = SeededRng::of(!self.seed ^ number as u64);
-        Ok(Worker::new(self.api(number)?, number, random, self.has_version_7))
+        Ok(Worker::new(self.api(number)?, number, random))
     }
 
     fn call(&self, api: FailoverClient, number: usize, is_over: &AtomicBool) -> Vec<SentAdd> {

@@ -46,23 +46,16 @@ pub(super) struct Worker {
     name: String,
     random: SeededRng,
     claims: u64,
-    knows_unstarted: bool,
 }
 
 impl Worker {
-    pub(super) fn new(
-        api: FailoverClient,
-        number: usize,
-        random: SeededRng,
-        knows_unstarted: bool,
-    ) -> Self {
+    pub(super) fn new(api: FailoverClient, number: usize, random: SeededRng) -> Self {
         Self {
             api,
             grants: ShareGrantsByToken::new(),
             name: format!("presser-{number}"),
             random,
             claims: 0,
-            knows_unstarted,
         }
     }
 
@@ -109,10 +102,8 @@ impl Worker {
     }
 
     fn release(&mut self, token: u64, mut holding: Value) {
-        if self.knows_unstarted {
-            holding["unstarted"] = true.into();
-            self.grants.entry(token).and_modify(|grant| grant.is_unstarted = true);
-        }
+        holding["unstarted"] = true.into();
+        self.grants.entry(token).and_modify(|grant| grant.is_unstarted = true);
         self.api.ask("/work/release", &holding);
     }
 

@@ -22,6 +22,8 @@ Steps:
   5. Activate the new log version, and wait until every node follows it.
   6. Let clients continue. Then read every node, and compare its jobs with those before step 2.
 
+With --full-stop, steps 2 to 5 become one: kill all nodes, and start them on NEW. Releases before 0.7 require it.
+
 Exit codes: 0 the upgrade works; 1 a promise was broken, a request failed without faults, or a node did not
 start; 2 unknown, not everything was tested; 254 bad arguments; 255 harness error.
 
@@ -72,10 +74,14 @@ pub(crate) struct UpgradeArgs {
         hide_possible_values = true
     )]
     pub(super) faults: Vec<FaultClass>,
-    /// Inject no faults; then no request may fail
+    /// Inject no faults; then no request of a rolling upgrade may fail
     #[arg(long, conflicts_with = "faults")]
     pub(super) no_faults: bool,
-    /// Stop one voter while the new log version comes into force; it must catch up by itself
+    /// Kill all nodes under load and start them on NEW, instead of a rolling upgrade
+    #[arg(long)]
+    pub(super) full_stop: bool,
+    /// Stop one voter while the new log version comes into force; it must catch up by itself. With --full-stop, it
+    /// loses its data, and is replaced after the others have served without it
     #[arg(long)]
     pub(super) away: bool,
     #[command(flatten)]

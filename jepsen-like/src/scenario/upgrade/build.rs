@@ -108,7 +108,7 @@ impl UpgradeContext<'_> {
     }
 
     /// Waits until a node is ready, or has ended: a build that cannot read a directory says so.
-    fn wait_until_ready(&self, index: usize, word: &str) -> Result<(), RunError> {
+    pub(super) fn wait_until_ready(&self, index: usize, word: &str) -> Result<(), RunError> {
         let node = &self.cluster.nodes[index];
         let label = &node.label;
         let is_ready = self.cluster.eventually(&format!("{label} is ready on {word}"), || {

@@ -7,6 +7,8 @@
 //! ```
 //! The clients, faults and checkers are those of `run`. The history lists a change of a node as a fault, because
 //! clients lose the node for a moment.
+//!
+//! With `--full-stop`, all nodes are killed and start on NEW together. That is the way from releases before 0.7.
 
 mod activation;
 mod arguments;
@@ -14,6 +16,7 @@ mod build;
 mod carry_over;
 mod fill;
 mod fixture;
+mod full_stop;
 mod inventory;
 mod log_version;
 mod run;

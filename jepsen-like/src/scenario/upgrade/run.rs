@@ -1,7 +1,7 @@
 //! An upgrade from its first job to its verdict.
 
 use std::{
-    sync::{Arc, atomic::Ordering},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -86,8 +86,12 @@ fn work(
     // The clients don't touch the jobs of the fixture.
     let nodes = cluster.addressed(0..cluster.nodes.len());
     let context = ClientContext::new(recorder, nodes, seed);
-    let context =
-        Arc::new(ClientContext { prefix: CLIENTS.to_owned(), is_alone: false, ..context });
+    let context = Arc::new(ClientContext {
+        prefix: CLIENTS.to_owned(),
+        is_alone: false,
+        has_old_release: arguments.full_stop,
+        ..context
+    });
     let first_term = cluster.greatest_term();
     let sampler = StatusSampler::start(cluster, recorder)?;
     let mut stage = UpgradeContext {
@@ -133,7 +137,17 @@ fn go_through(
     let known = inventory::take(&mut reader, stage.recorder, first, None)?;
     std::thread::sleep(BASELINE);
     stage.has_clients = true;
-    change(stage, context, arguments.away, builds)?;
+    if arguments.full_stop {
+        stage.restart_all(builds.1, arguments.away)?;
+    } else {
+        roll(stage, arguments.away, builds)?;
+    }
+    stage.step_if_sound("go on with NEW", |stage| {
+        for _ in 0..AFTERWARDS {
+            stage.go_on()?;
+        }
+        Ok(StepResult::Done("clients kept working".to_owned()))
+    })?;
     stage.has_clients = false;
     stage.step("read every node whole", |stage| {
         finish(stage, pool)?;
@@ -147,10 +161,9 @@ fn go_through(
     })
 }
 
-/// The steps in which nodes change.
-fn change(
+/// The steps in which the nodes change, one after the other.
+fn roll(
     stage: &mut UpgradeContext<'_>,
-    context: &ClientContext,
     is_away: bool,
     (old, new): (&Build, &Build),
 ) -> Result<(), RunError> {
@@ -168,19 +181,13 @@ fn change(
     }
     let release = "release the rules of NEW";
     let newest = stage.rules()?.iter().map(|rules| rules.known).min().unwrap_or(1);
-    context.knows_unstarted.store(stage.cluster.knows_version_7()?, Ordering::Relaxed);
     if newest > held {
         stage.step_if_sound(release, |stage| stage.release(held, newest, is_away))?;
     } else {
         let why = format!("NEW knows no later rules than OLD, which follows {held}");
         stage.leave_out(release, &why, GoalVerdict::Met);
     }
-    stage.step_if_sound("go on with NEW", |stage| {
-        for _ in 0..AFTERWARDS {
-            stage.go_on()?;
-        }
-        Ok(StepResult::Done("clients kept working".to_owned()))
-    })
+    Ok(())
 }
 
 /// Stops the clients, and waits for their open work.
