@@ -76,7 +76,7 @@ groups:
           description: >-
             Make producers reuse their connections and add jobs in batches, or give the server more CPU.
       - alert: QuorateServerUnavailable
-        expr: max by (job, instance) (queue_troubles{code=~"log_failed|no_cluster|no_vote|no_leader"}) > 0
+        expr: max by (job, instance) (queue_troubles{code=~"log_failed|no_cluster|no_vote|no_leader|log_outdated"}) > 0
         for: 5m
         labels:
           severity: critical
@@ -203,7 +203,7 @@ groups:
         expr: >-
           max by (job, code) (queue_troubles{
           code!~"replicas_differ|two_clusters|stalled|payload_damaged|connections_full|voter_lagging|queue_unattended",
-          code!~"log_failed|no_cluster|no_vote|no_leader|overloaded",
+          code!~"log_failed|no_cluster|no_vote|no_leader|log_outdated|overloaded",
           code!~"disk_short|disk_slow|memory_short|token_expiring|certificate_expiring|settings_unusable|certificate_unusable"
           }) > 0
         for: 5m

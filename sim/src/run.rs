@@ -78,8 +78,8 @@ pub const RARE: [&str; 8] = [
 ];
 /// How many hosts there were.
 pub const REPLICAS: &str = "replicas";
-/// Whether the log has switched to its newest version.
-const SWITCHES: &str = "switches of the log's version";
+/// Whether the log has come to its newest version, although the hosts hold the upgrade at first.
+const NEWEST_VERSION: &str = "logs of the newest version";
 /// Writes that failed because a disk was full.
 const REFUSED_WRITES: &str = "writes to full disks";
 /// Leaders that were cut off.
@@ -97,7 +97,7 @@ impl Outcome {
         let [added, removed, replaced] = CHANGES;
         let needed = [
             "slow disks",
-            SWITCHES,
+            NEWEST_VERSION,
             added,
             removed,
             replaced,
@@ -365,10 +365,8 @@ impl Run<'_> {
             ("hashes agreed", self.oracle.agreed),
             ("snapshot index", self.oracle.snapshot_index),
         ];
-        if !self.is_closed {
-            coverage.push((SWITCHES, u64::from(self.cluster.log_version() > 1)));
-        }
         coverage.extend([
+            (NEWEST_VERSION, u64::from(self.cluster.log_version() == queue::VERSION)),
             ("slow disks", counts.slow_disks),
             (REFUSED_WRITES, self.cluster.refused_writes()),
             ("flipped bits", counts.flips),

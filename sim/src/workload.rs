@@ -68,8 +68,6 @@ const TIMEOUT: Duration = Duration::from_millis(2_500);
 const REPEATS: usize = 3;
 /// How many workers a host has.
 const WORKERS: u64 = 3;
-/// Since this version of the log jobs have conditions.
-const CONDITIONS_SINCE: u32 = 3;
 
 /// Whether the history knows of a job of this queue. A retry in bulk puts back jobs that nobody names, and their
 /// completions begin anew: S4 and S6 would have to know which, also when the response is lost. So it has a queue of its
@@ -206,19 +204,14 @@ impl Client {
         }
     }
 
-    /// Those of its next operation: of all workloads, as far as the log knows their commands.
+    /// Those of its next operation, from all workloads.
     fn profile(&mut self) -> &'static WorkloadProfile {
-        if self.has_conditions() && self.random.below(4) == 0 {
+        if self.random.below(4) == 0 {
             self.recorder.count(PLACED);
             Workload::Placement.profile(&mut self.random)
         } else {
             Workload::Mixed.profile(&mut self.random)
         }
-    }
-
-    /// Whether the log knows of jobs with conditions, and of queues that keep workers free.
-    fn has_conditions(&self) -> bool {
-        self.handle.log_version().in_force >= CONDITIONS_SINCE
     }
 
     /// Counts the jobs that are not finished, as far as its node knows.
@@ -265,7 +258,7 @@ impl Client {
                 OperationKind::Get => self.process.run(call.f, asked, read(handle, call)).await,
                 OperationKind::Claim => self.process.run(call.f, asked, claim(handle, call)).await,
                 _ => {
-                    let submitted = self.submit(command_of(call, handle.log_version().in_force));
+                    let submitted = self.submit(command_of(call));
                     self.process.run(call.f, asked, async { ending(submitted.await) }).await
                 }
             };
@@ -276,11 +269,8 @@ impl Client {
         last
     }
 
-    /// Like [`Client::ask`], for a command that isn't in the history. Leaves out a command that the log doesn't know yet.
+    /// Like [`Client::ask`], for a command that isn't in the history.
     async fn answer(&self, command: Command) -> Result<CommandReply, CommandError> {
-        if command.since() > self.handle.log_version().in_force {
-            return Err(CommandError::Other);
-        }
         for _ in 0..=REPEATS {
             match self.submit(command.clone()).await {
                 Ok(Ok(Outcome { result, .. })) => return result.map_err(|_| CommandError::Other),
@@ -323,10 +313,6 @@ impl workload::Client for Client {
     /// The jobs of [`AGAIN`] are nobody's but the operator's.
     fn is_alone(&self) -> bool {
         false
-    }
-
-    fn knows_unstarted(&self) -> bool {
-        true
     }
 
     fn now_ms(&self) -> u64 {
@@ -383,7 +369,7 @@ fn named_job(call: &Call) -> JobId {
     name(call.job.as_deref().expect(VALID), JobId::parse)
 }
 
-fn command_of(call: &Call, version: u32) -> Command {
+fn command_of(call: &Call) -> Command {
     let body = body(call);
     let holding = || LeaseRef { job: named_job(call), token: Token(call.token.expect(VALID)) };
     match call.f {
@@ -405,7 +391,7 @@ fn command_of(call: &Call, version: u32) -> Command {
             Command::Fail(command::fail(FailRequest::parse(&body).expect(VALID)))
         }
         OperationKind::Release => {
-            command::release(ReleaseRequest::parse(&body).expect(VALID)).command(version)
+            command::release(ReleaseRequest::parse(&body).expect(VALID)).command()
         }
         OperationKind::Cancel => Command::Cancel(Cancel { job: named_job(call) }),
         OperationKind::Retry => Command::Operate(Operation {

@@ -12,7 +12,7 @@ use super::{
     store::{EncodedJob, Store, StoredJobTotals},
     write_queue::NextBatch,
 };
-use crate::{node::RemovedJob, queue::Version};
+use crate::node::RemovedJob;
 
 /// The most jobs to write before the writer does anything else.
 const BATCH_JOBS: usize = 500;
@@ -103,12 +103,9 @@ impl Writer<'_> {
             return Ok(());
         }
         // A block is evicted as a whole, so it must be a small part of the archive.
-        let block_jobs = if jobs.iter().all(|job| job.log_version >= Version::SEVENTH) {
-            let Options { jobs_max, bytes_max, .. } = self.shared.options;
-            usize::try_from((jobs_max / 100).min(bytes_max >> 20)).unwrap_or(usize::MAX)
-        } else {
-            1
-        };
+        let Options { jobs_max, bytes_max, .. } = self.shared.options;
+        let block_jobs =
+            usize::try_from((jobs_max / 100).min(bytes_max >> 20)).unwrap_or(usize::MAX);
         let (mut encoded, mut bytes) = (Vec::with_capacity(jobs.len()), 0);
         for job in jobs {
             let Some(retained_until) = job.job.retained_until() else { continue };

@@ -269,8 +269,7 @@ server_settings! {
     /// Reject new jobs (`memory_full`) while this server uses more memory than this, in bytes; 0 never rejects them. By
     /// default 70 % of the memory of its machine or container.
     memory_max_bytes: Option<u64> = Open("2147483648"), Number(0, 1 << 50);
-    /// Keep the cluster on its current log version, so that you can return to the previous build. A build that doesn't know
-    /// this setting rejects a file with it; there, set `QUEUE_HOLD_UPGRADE=true`.
+    /// Keep the cluster on its current log version, so that you can return to the previous build.
     hold_upgrade: bool = Is("false"), Switch;
     /// Number of finished jobs to keep in this server's archive, after they have left the memory. The oldest are deleted
     /// first.

@@ -113,7 +113,8 @@ impl Node {
         let routing = Arc::new(Routing::new(&shared));
         let leader_changes = Arc::new(LeaderChangeTracker::new(&shared));
         let health = Arc::new(HealthMonitor::new(&shared, disk, memory));
-        let requests = Arc::new(RequestExecutor::new(&shared, &routing, &health, limits));
+        let upgrade = Arc::new(UpgradeTracker::new(&shared, options.hold_upgrade));
+        let requests = Arc::new(RequestExecutor::new(&shared, &routing, &health, &upgrade, limits));
         let claims =
             ClaimRouter::new(&shared, &routing, &requests, &waiting_claims, rng.next_u64());
         let hand_over = LeaderTransfer::new(&shared, &health, &routing, &leader_changes);
@@ -127,7 +128,6 @@ impl Node {
             queues: Arc::new(QueueMonitor::new(clock(), replica(), Arc::clone(&shared.observers))),
             sessions: Arc::new(WorkerSessions::new(clock(), replica(), gossip.clone())),
             lagging: LaggingVoterDetector::new(replica(), Arc::clone(&health), gossip.clone()),
-            upgrade: Arc::new(UpgradeTracker::new(&shared, options.hold_upgrade)),
             suspect_workers: SuspectWorkers::new(&shared, claims.workers(), gossip.clone()),
             voter_changes: VoterChanger::new(&shared, &routing, &hand_over),
             joins: JoinHandler::new(&shared, &routing, &health, &requests),
@@ -141,6 +141,7 @@ impl Node {
             routing,
             leader_changes,
             health,
+            upgrade,
             requests,
             events,
             claims,

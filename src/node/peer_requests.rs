@@ -62,7 +62,6 @@ async fn respond(node: &Node, from: PeerId, request: Request, remaining: Duratio
             Response::VotersChanged(node.voter_changes.make(change, wait).await)
         }
         Request::HandOver { to } => Response::HandedOver(node.hand_over.to_voter(&to).await),
-        Request::Health => Response::Health(node.health.own()),
         Request::Room => Response::Room(node.health.own(), node.health.own_space()),
         Request::Payload(payload) => Response::Payload(node.payloads.copy(payload).await),
         Request::Readiness(readiness) => {
@@ -72,9 +71,6 @@ async fn respond(node: &Node, from: PeerId, request: Request, remaining: Duratio
         Request::ListenFor { workers } => {
             node.suspect_workers.listen_for(&workers);
             Response::Noted
-        }
-        Request::HearingOf { workers } => {
-            Response::Hearing(node.suspect_workers.liveness_of(&workers))
         }
         Request::HearingAndLoad { workers } => {
             match node.suspect_workers.hearing_of(&workers).await {
@@ -90,7 +86,6 @@ async fn respond(node: &Node, from: PeerId, request: Request, remaining: Duratio
             node.health.note_memory_lack(from, lack);
             Response::Noted
         }
-        Request::Callers => Response::Callers(node.open_callers.open_to()),
         Request::CallersSince => Response::CallersSince {
             open_to: node.open_callers.open_to(),
             known_for_ms: node.open_callers.known_for_ms(),
@@ -103,6 +98,9 @@ async fn respond(node: &Node, from: PeerId, request: Request, remaining: Duratio
         Request::Dns => Response::Dns(node.health.dns().own()),
         Request::Contact => Response::Contact(QuorumContact::of(node)),
         Request::WallClock => Response::WallClock { wall_ms: node.shared.clock.wall_ms() },
+        Request::RetiredHealth | Request::RetiredHearingOf | Request::RetiredCallers => {
+            Response::Declined
+        }
     }
 }
 

@@ -471,7 +471,7 @@ fn commands_since_7() -> [Command; 10] {
         operate(Action::OnJobs(Box::new(bulk)))
     };
     [
-        release.command(7),
+        release.command(),
         Command::SetShortage(true),
         operate(Action::RetryIgnoringDependencies(id("j"))),
         operate(Action::MoveBack { job: id("j"), by: Some("me".into()) }),

@@ -1,13 +1,8 @@
 //! The version of the rules that a state follows. `DESIGN.md` says how to make the next version.
 
-use std::slice::from_ref;
-
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    Action, BulkAction, CallEffect, Command, CommandReply, Fail, NewJob, NewJobs, Retry,
-    SaveTarget, Scope, State, UNIQUE_BYTES_MAX, UNIQUE_TAG, is_simple_key,
-};
+use crate::{CallEffect, CommandReply, State};
 
 /// The newest version of the rules that this build knows. Raise it whenever the rules reply to any command differently, keep
 /// other data or know another command. A state follows the version that its log has switched to, so every build keeps all
@@ -43,6 +38,9 @@ impl Version {
     /// A retry can repeat only some steps and children. Unsuccessful children stay as long as their set, and can be retried
     /// while their parent can. A set is cancelled at its deadline. A row notes a result that was stored as text.
     pub const NINTH: Self = Self(9);
+
+    /// The oldest version at which a server accepts commands. It applies the earlier rules only to replay old logs.
+    pub const OLDEST_SERVED: Self = Self::NINTH;
 
     /// Checks that this build can follow this version.
     ///
@@ -104,122 +102,5 @@ impl State {
         self.version = self.version.max(version);
         self.indexes.dependents.version = self.version;
         CommandReply::Switched(once)
-    }
-}
-
-impl Command {
-    /// The first version of the rules that knows this command. The command must not enter the log of a state that follows an
-    /// earlier version, because replicas may be unable to read it.
-    pub fn since(&self) -> u32 {
-        match self {
-            Self::SignalWith { .. }
-            | Self::WaitWith(_)
-            | Self::Send(_)
-            | Self::Restart(_)
-            | Self::MarkAttempt(..)
-            | Self::Announce(_)
-            | Self::AddChildren(_)
-            | Self::EvictRows(_)
-            | Self::Fail(Fail { retry: Retry::Interrupted, .. }) => 8,
-            Self::Save(save) => match save.target {
-                SaveTarget::Step(_) | SaveTarget::Checkpoint(_) => 7,
-                SaveTarget::WorkflowStep(_) | SaveTarget::StepError(_) => 8,
-            },
-            Self::ReleaseWith(_)
-            | Self::SetShortage(_)
-            | Self::Wait(_)
-            | Self::Signal(_)
-            | Self::Fail(Fail { retry: Retry::NeverInPlace | Retry::WorkerGone, .. }) => 7,
-            _ if self.has_text_key() => 7,
-            Self::Within(within) => within.command.since().max(6),
-            // Before a switch, the proposer has asked every replica.
-            Self::Add(_)
-            | Self::Claim(_)
-            | Self::Start(_)
-            | Self::Heartbeat(_)
-            | Self::Complete(_)
-            | Self::Fail(_)
-            | Self::Release(_)
-            | Self::Cancel(_)
-            | Self::WorkerDown(_)
-            | Self::Switch(_) => 1,
-            Self::Operate(operation) => operation.action.since(),
-            Self::TakeOver(_)
-            | Self::AddWith(_)
-            | Self::ClaimWith(_)
-            | Self::CompleteWith(_)
-            | Self::Fire(_) => 4,
-            Self::MakeRoom(_) => 5,
-            Self::AddUnique(_)
-            | Self::CompleteUnique(_)
-            | Self::PauseShare(_)
-            | Self::AddTo(_)
-            | Self::SetLease(_)
-            | Self::CancelLate(_) => 6,
-        }
-    }
-
-    /// Whether the command has a unique key, group or share that versions before 7 don't accept.
-    fn has_text_key(&self) -> bool {
-        let has_long_key =
-            |job: &NewJob| job.tags.get(UNIQUE_TAG).is_some_and(|key| key.len() > UNIQUE_BYTES_MAX);
-        let NewJobs { jobs, conditions, modes } = match self {
-            Self::Operate(operation) => match &operation.action {
-                Action::SetSchedule(set) => {
-                    NewJobs::of(from_ref(&set.job), from_ref(&set.conditions))
-                }
-                Action::PauseShare { share, .. } => return !is_simple_key(share.as_str()),
-                _ => return false,
-            },
-            Self::Within(_) => return false,
-            _ => self.new_jobs(),
-        };
-        let groups = jobs.iter().filter_map(|job| Some(job.group.as_ref()?.as_str()));
-        let shares = conditions.iter().filter_map(|it| Some(it.share.as_ref()?.as_str()));
-        !groups.chain(shares).all(is_simple_key) || modes.is_some() && jobs.iter().any(has_long_key)
-    }
-}
-
-impl Action {
-    fn since(&self) -> u32 {
-        match self {
-            Self::RetryOnly { .. } => 9,
-            Self::CreateProvisionalQueue(_) | Self::SetRetention(_) => 8,
-            Self::CreateToken(it) if it.permission.scopes.contains(&Scope::Backup) => 8,
-            Self::RetryIgnoringDependencies(_) | Self::MoveBack { .. } | Self::RetryFrom { .. } => {
-                7
-            }
-            Self::OnJobs(on)
-                if matches!(
-                    on.action,
-                    BulkAction::RetryIgnoringDependencies | BulkAction::MoveBack
-                ) =>
-            {
-                7
-            }
-            Self::RetryJob(_)
-            | Self::RetryJobs(_)
-            | Self::SetQueue(_)
-            | Self::PauseQueue { .. }
-            | Self::PurgeQueue(_)
-            | Self::DeleteQueue(_)
-            | Self::DrainWorker { .. } => 1,
-            Self::DiscardJob(_)
-            | Self::DiscardJobs(_)
-            | Self::BoundDeadLetters(_)
-            | Self::PlaceQueue { .. }
-            | Self::ChangeJob(_)
-            | Self::OnJobs(_)
-            | Self::SetSchedule(_)
-            | Self::PauseSchedule { .. }
-            | Self::DeleteSchedule(_)
-            | Self::RunSchedule { .. } => 4,
-            Self::CreateToken(_)
-            | Self::RevokeToken(_)
-            | Self::CloseCluster { .. }
-            | Self::Audit(_)
-            | Self::NoteTokenUse { .. } => 5,
-            Self::ConfigureQueue(_) | Self::PauseShare { .. } => 6,
-        }
     }
 }

@@ -166,30 +166,6 @@ fn workers_and_operators_pause_a_share(user: &User) {
 
 #[test]
 #[ignore = "slow"]
-fn an_older_log_refuses_all_but_the_end_of_an_attempt() {
-    let mut user = User::new();
-    user.set("QUEUE_HOLD_UPGRADE", "true");
-    let (user, _server) = with_server(user);
-    run(&user, "add q --id a");
-    for command in [
-        "add q --unique k",
-        "set-queue q --share-rate 5",
-        "pause q --share alice --for 1h",
-        "resume q --share alice",
-    ] {
-        let refusal = user.queue(&words(command)).stderr(4);
-        assert!(refusal.contains("requires version 6"), "{command}: {refusal}");
-    }
-    for (verb, status) in [("release", "released"), ("fail", "retrying")] {
-        let said = user.queue(&words(&format!("{verb} {} --pause-share 1h", claim(&user, "q"))));
-        assert!(said.stderr.starts_with("warning: the share wasn't paused"), "{said:?}");
-        assert_eq!(said.with_code(0), status);
-    }
-    assert_eq!(run(&user, "count"), "1");
-}
-
-#[test]
-#[ignore = "slow"]
 fn the_jobs_of_a_share_are_listed_counted_cancelled_and_retried() {
     let (user, _server) = with_server(User::new());
     run(&user, "add mail --id a --share ann@example.org");

@@ -193,26 +193,20 @@ fn output_waits_in_the_worker_while_no_server_responds() {
 #[test]
 #[ignore = "slow"]
 fn without_logs_the_last_lines_and_the_error_are_shown() {
-    for (is_upgrade_held, flags) in [("false", &["--no-logs"][..]), ("true", &[])] {
-        let mut user = User::new();
-        user.set("QUEUE_HOLD_UPGRADE", is_upgrade_held);
-        let server = Server::start(&user, &user.path("data"));
-        user.set("QUEUE_ADDR", &server.address);
-        queue(&user, "add --id j --max-attempts 1").with_code(0);
-        let _worker = worker(
-            &user,
-            flags,
-            "echo early; until [ -e go ]; do sleep 0.05; done; echo late; echo boom >&2; exit 1",
-        );
-        until_logged(&user, "early");
-        user.write("go", "");
-        let printed = queue(&user, "logs j -f").with_code(7);
-        assert!(
-            ["late", "boom", "exit status: 1"].iter().all(|it| printed.contains(it)),
-            "{printed}"
-        );
-        assert!(!user.path("data/logs").exists());
-    }
+    let mut user = User::new();
+    let server = Server::start(&user, &user.path("data"));
+    user.set("QUEUE_ADDR", &server.address);
+    queue(&user, "add --id j --max-attempts 1").with_code(0);
+    let _worker = worker(
+        &user,
+        &["--no-logs"],
+        "echo early; until [ -e go ]; do sleep 0.05; done; echo late; echo boom >&2; exit 1",
+    );
+    until_logged(&user, "early");
+    user.write("go", "");
+    let printed = queue(&user, "logs j -f").with_code(7);
+    assert!(["late", "boom", "exit status: 1"].iter().all(|it| printed.contains(it)), "{printed}");
+    assert!(!user.path("data/logs").exists());
 }
 
 #[test]

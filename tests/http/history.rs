@@ -40,15 +40,12 @@ impl ArchiveFixture {
         let directory = tempfile::tempdir().unwrap();
         let archive = archive_in(&directory).await;
         let clock = SkippingClock::start();
-        // With the first version of the log, failed jobs move to the archive with the others.
-        let setup = Setup {
-            archive: archive.clone(),
-            clock: clock.clone(),
-            hold_upgrade: true,
-            ..Setup::default()
-        };
+        let setup = Setup { archive: archive.clone(), clock: clock.clone(), ..Setup::default() };
         let site = setup.start().await;
         site.until_ready().await;
+        // Failed jobs then move to the archive with the others.
+        let limited = site.send("PUT", "/dead-letters", &[], br#"{"max_jobs":0}"#).await;
+        assert_eq!(limited.status, 200);
         Self { site, clock, archive, _directory: directory }
     }
 

@@ -353,16 +353,6 @@ async fn a_shortage_of_disk_or_memory_drops_pieces() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn output_is_refused_before_log_version_7() {
-    let site = Setup { hold_upgrade: true, ..Setup::default() }.start().await;
-    site.until_ready().await;
-    site.add(json!({"work_id": "j"})).await;
-    let body = json!({"items": [item(&site.claim().await, 0, "x")]});
-    site.post("/work/logs", &body.to_string()).await.failed(409, "wrong_state");
-    assert!(!site.directory.path().join("node/logs").exists());
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_token_for_some_queues_has_only_their_output_and_a_separate_allowance() {
     let site = closed().await;
     site.until_upgraded().await;

@@ -251,23 +251,6 @@ async fn no_heartbeat_keeps_a_job_beyond_its_time() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn what_needs_a_later_version_of_the_log_is_refused_until_the_switch() {
-    let site = Setup { hold_upgrade: true, ..Setup::default() }.start().await;
-    site.until_ready().await;
-    for (path, body) in [
-        ("/work/add", r#"{"payload":1,"needs":{"cores":1}}"#),
-        ("/work/claim", r#"{"node_id":"w","capacity":{"cores":1}}"#),
-        ("/work/claim", r#"{"node_id":"w","rank":1}"#),
-    ] {
-        let reply = site.post(path, body).await;
-        let refused = reply.json();
-        assert_eq!((reply.status, &refused["code"]), (409, &json!("wrong_state")));
-        assert!(refused["error"].as_str().unwrap().contains("version 4 of the log"), "{refused}");
-    }
-    site.done("/work/add", r#"{"payload":1}"#).await;
-}
-
 // A worker asks for the results of the jobs before its job. A job without dependencies has an empty list, not none.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_claim_brings_what_its_jobs_depend_on() {

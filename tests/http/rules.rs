@@ -200,9 +200,9 @@ async fn an_empty_claim_never_enters_the_log() {
     site.until_ready().await;
     site.add(json!({"queue": "other"})).await;
     let index = async || site.get("/status").await.json()["commit_index"].clone();
-    // Before the add, the log has the first configuration, at 0, and the leader's first entry, at 1. The status
-    // changes after the acknowledgement.
-    let of_the_add = json!(2);
+    // Before the add, the log has the first configuration, the leader's first entry, the log's version and the start of the term.
+    // The status changes after the acknowledgement.
+    let of_the_add = json!(4);
     let shown = async { while index().await != of_the_add {} };
     timeout(TIMEOUT, shown).await.expect("the status shows the add");
     for _ in 0..3 {

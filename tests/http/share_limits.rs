@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::support::{Setup, TestNode, ids, poll, read_reply};
+use crate::support::{TestNode, ids, poll, read_reply};
 
 /// Starts a server whose queue `q` has these settings and jobs.
 async fn start(settings: &str, jobs: &[&str]) -> TestNode {
@@ -204,27 +204,4 @@ async fn settings_are_shown_while_they_are_set() {
     ] {
         site.refuses(path, body, field).await;
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn limits_and_pauses_are_refused_until_the_cluster_has_switched() {
-    let site = Setup { hold_upgrade: true, ..Setup::default() }.start().await;
-    site.until_ready().await;
-    add(&site, &["n1"]).await;
-    let work = starts(&site, &["n1"]).await.remove(0);
-    let end = json!({"work_id": "n1", "token": work["token"], "pause_share_ms": 1});
-    let mut with_next = end.clone();
-    with_next["next"] = json!({"node_id": "w"});
-    for (method, path, body) in [
-        ("PUT", "/queues/q", json!({"share_rate": 1})),
-        ("POST", "/queues/q/pause", json!({"share": "a", "for_ms": 1})),
-        ("POST", "/queues/q/resume", json!({"share": "a"})),
-        ("POST", "/work/fail", with_next),
-        ("POST", "/work/release", end),
-    ] {
-        let refused = site.send(method, path, &[], body.to_string().as_bytes()).await;
-        // Clients know this refusal by its detail, and end the job without the pause.
-        assert!(refused.failed(409, "wrong_state")["log_version"].is_u64(), "{path}");
-    }
-    assert_eq!(site.settle("release", &work, json!({})).await.get("duplicate"), None);
 }

@@ -162,18 +162,6 @@ async fn the_scope_backup_is_hidden_from_clients_that_cannot_parse_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_scope_backup_waits_for_its_log_version() {
-    let site = Setup { hold_upgrade: true, key: Some(1), ..Setup::default() }.start().await;
-    site.until_ready().await;
-    let (name, operator) = site.operator();
-    for (scope, is_created) in [("read", true), ("backup", false)] {
-        let body = json!({"name": scope, "scopes": [scope]}).to_string();
-        let reply = site.send("POST", "/tokens", &[(name, &*operator)], body.as_bytes()).await;
-        assert_eq!(reply.status == 201, is_created, "{}", reply.json());
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_restricted_token_reads_the_demand_of_its_own_queue_only() {
     let site = start().await;
     site.put("/queues/mail", r#"{"max_leased": 2, "dead_letters_to": "secret"}"#).await;

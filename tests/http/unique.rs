@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use crate::support::{Setup, TestNode, ids};
+use crate::support::{TestNode, ids};
 
 async fn start() -> TestNode {
     let site = TestNode::start().await;
@@ -190,25 +190,4 @@ async fn bad_input_names_its_field() {
     let short = site.add(json!({"work_id": "short", "unique": "k", "on_duplicate": "x"})).await;
     assert!(short["hint"].as_str().unwrap().contains("`unique` went into the payload"), "{short}");
     assert_eq!(site.job("short").await["payload"], json!({"unique": "k", "on_duplicate": "x"}));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn unique_is_refused_until_the_cluster_has_switched() {
-    let site = Setup { hold_upgrade: true, ..Setup::default() }.start().await;
-    site.until_ready().await;
-    site.add(job("q", "plain", &json!({"unique": null, "tags": {"unique": "k"}}))).await;
-    let (work, job) = (claim(&site, "q").await, job("q", "a", &json!({})));
-    for (path, body) in [
-        ("/work/add_batch", json!({"items": [job], "atomic": false})),
-        ("/work/complete", json!({"work_id": "plain", "token": work["token"], "then": [job]})),
-        ("/work/add", job),
-    ] {
-        let refused = site.post(path, &body.to_string()).await;
-        refused.failed(409, "wrong_state");
-        assert!(
-            refused.json()["error"].as_str().unwrap().contains("version 6 of the log"),
-            "{path}"
-        );
-    }
-    assert_eq!(site.state_of("plain").await, "claimed");
 }

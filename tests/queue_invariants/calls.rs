@@ -85,7 +85,8 @@ pub(crate) fn grants(reply: Option<Result<CommandReply, Rejection>>) -> Vec<Gran
 }
 
 pub(crate) fn release_unstarted(state: &State, holding: LeaseRef) -> Command {
-    ReleaseWithDetails::undelivered(holding, 0).command(state.version())
+    let release = ReleaseWithDetails::undelivered(holding, 0);
+    if state.version() >= 7 { release.command() } else { Command::Release(release.release) }
 }
 
 /// What a pause proposes for a queue that doesn't exist.
@@ -212,5 +213,47 @@ impl AddCall {
             }
         };
         if self.by_token { by_token(command) } else { command }
+    }
+}
+
+/// The first log version whose servers proposed this command. No history begins below 6.
+pub(crate) fn first_version_of(command: &Command) -> u32 {
+    match command {
+        Command::Within(within) => first_version_of(&within.command),
+        Command::Operate(operation) => first_version_of_action(&operation.action),
+        Command::SignalWith { .. }
+        | Command::WaitWith(_)
+        | Command::Send(_)
+        | Command::Restart(_)
+        | Command::MarkAttempt(..)
+        | Command::Announce(_)
+        | Command::AddChildren(_)
+        | Command::EvictRows(_)
+        | Command::Fail(Fail { retry: Retry::Interrupted, .. }) => 8,
+        Command::Save(save) => match save.target {
+            SaveTarget::Step(_) | SaveTarget::Checkpoint(_) => 7,
+            SaveTarget::WorkflowStep(_) | SaveTarget::StepError(_) => 8,
+        },
+        Command::ReleaseWith(_)
+        | Command::SetShortage(_)
+        | Command::Wait(_)
+        | Command::Signal(_)
+        | Command::Fail(Fail { retry: Retry::NeverInPlace | Retry::WorkerGone, .. }) => 7,
+        _ => 0,
+    }
+}
+
+fn first_version_of_action(action: &Action) -> u32 {
+    match action {
+        Action::RetryOnly { .. } => 9,
+        Action::CreateProvisionalQueue(_) | Action::SetRetention(_) => 8,
+        Action::RetryIgnoringDependencies(_)
+        | Action::MoveBack { .. }
+        | Action::RetryFrom { .. } => 7,
+        Action::OnJobs(bulk) => match bulk.action {
+            BulkAction::RetryIgnoringDependencies | BulkAction::MoveBack => 7,
+            _ => 0,
+        },
+        _ => 0,
     }
 }

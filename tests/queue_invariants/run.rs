@@ -179,7 +179,7 @@ impl Run {
     }
 
     fn send(&mut self, commands: Vec<Command>) -> Option<CommandReply> {
-        if commands.iter().any(|command| command.since() > self.state.version()) {
+        if commands.iter().any(|command| calls::first_version_of(command) > self.state.version()) {
             return None;
         }
         self.sent.extend(commands.iter().flat_map(features::of_command));

@@ -160,8 +160,8 @@ fn a_later_period_gets_no_refund() {
         ..SetQueue::unchanged(add.jobs[0].queue.clone()).into()
     }));
     let limit = Command::Operate(Operation { request_id: "limit".parse().unwrap(), action });
-    let release = ReleaseWithDetails::undelivered(LeaseRef { job: id(0), token: Token(4) }, 0)
-        .command(queue::VERSION);
+    let release =
+        ReleaseWithDetails::undelivered(LeaseRef { job: id(0), token: Token(4) }, 0).command();
     check(
         Rule::OnlyChargedPeriodsAreRefunded,
         &[limit, Command::AddWith(add), claim("a", 1), claim("b", 1), claim("c", 1), release],

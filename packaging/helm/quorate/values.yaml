@@ -45,7 +45,7 @@ storage:
   # Labels for the volume claims.
   labels: {}
 
-# `any` listens on IPv4 and IPv6. The image of release 0.5 requires `IPv4` in an IPv4 network, or its gossip doesn't start.
+# `any` listens on IPv4 and IPv6.
 ipFamily: any
 clusterDomain: cluster.local
 

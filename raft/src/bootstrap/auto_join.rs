@@ -235,8 +235,7 @@ impl Joiner {
             let reason = "the servers in `join` belong to different clusters";
             return Err(JoinStatus::Refused(reason.to_owned()));
         }
-        let silent =
-            |who| JoinStatus::Refused(format!("{who} doesn't respond, or runs release 0.5"));
+        let silent = |who| JoinStatus::Refused(format!("{who} doesn't respond"));
         match (leader, named) {
             (Some(leader), _) => Ok(leader),
             (None, Some(address)) => match self.ask(&address, JoinRequest::Probe).await {

@@ -30,7 +30,7 @@ pub(crate) enum Message {
         /// The set's attempt number.
         attempt: u64,
     },
-    /// A request of a node that joins by itself. The reply is [`Reply::Join`]. Release 0.5 closes the connection.
+    /// A request of a node that joins by itself. The reply is [`Reply::Join`].
     Join(JoinRequest),
 }
 

@@ -93,9 +93,7 @@ impl Client {
     pub(super) fn submit(&self, command: Command) -> impl Future<Output = SubmitResult> + use<> {
         let (handle, recorder) = (self.handle.clone(), self.recorder.clone());
         let rounds = Arc::clone(&self.rounds);
-        let is_limited = self.made.is_multiple_of(4)
-            && handle.log_version().in_force >= Version::SIXTH.0
-            && may_be_limited(&command);
+        let is_limited = self.made.is_multiple_of(4) && may_be_limited(&command);
         let command = if is_limited { reach().limit(command) } else { command };
         async move {
             let (kind, must_pass) = (kind(&command), must_pass(command.inner()));

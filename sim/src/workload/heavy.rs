@@ -35,8 +35,6 @@ const FILLED: [&str; 2] = ["heavy", "heavy-too"];
 const KEPT: &str = "kept";
 /// How long only the first of the filled queues is purged.
 const FIRST_PURGE: Duration = Duration::from_secs(2);
-/// Since this version of the log, long payloads are stored in files.
-const STORED_SINCE: u32 = 5;
 /// The greatest length of a tag's name and of its value, bytes.
 const TAG_BYTES_MAX: usize = 256;
 
@@ -129,7 +127,7 @@ impl Client {
             self.try_to(Action::PurgeQueue(queue.clone())).await;
             self.try_to(Action::DiscardJobs(DiscardJobs { queue, limit: 1_000 })).await;
         }
-        let job = self.job_with(FILLED[0], self.longest_payload());
+        let job = self.job_with(FILLED[0], PAYLOAD_BYTES_MAX);
         let is_taken = self.add(vec![job]).await.is_ok();
         if is_taken && self.rounds.on_space_freed() {
             self.recorder.count(ADDS_AFTER_PURGES);
@@ -189,7 +187,7 @@ impl Client {
     }
 
     fn job(&mut self, texts: TextLengthMode) -> NewJob {
-        let (queue, len) = (self.filled(), self.length(texts, self.longest_payload()));
+        let (queue, len) = (self.filled(), self.length(texts, PAYLOAD_BYTES_MAX));
         self.job_with(queue.as_str(), len)
     }
 
@@ -213,12 +211,6 @@ impl Client {
         };
         let value = format!("{:0>len$}", self.rng.random_range(0..10));
         (0..count).map(|tag| (format!("{tag:0>TAG_BYTES_MAX$}"), value.clone())).collect()
-    }
-
-    /// The greatest length of a payload, bytes. It is less while payloads are kept in memory, because that is small.
-    fn longest_payload(&self) -> usize {
-        let are_stored = self.handle.log_version().in_force >= STORED_SINCE;
-        if are_stored { PAYLOAD_BYTES_MAX } else { PAYLOAD_BYTES_MAX / 16 }
     }
 
     /// Draws the length of a text, bytes.

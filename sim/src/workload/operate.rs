@@ -32,10 +32,10 @@ impl Client {
                     let worker = workers[self.rng.random_range(0..workers.len())].clone();
                     self.drain(worker).await;
                 }
-                8 | 9 if self.handle.log_version().in_force >= Version::SIXTH.0 => {
+                8 | 9 => {
                     self.serve_tenants().await;
                 }
-                10 | 11 if self.handle.log_version().in_force >= Version::SIXTH.0 => {
+                10 | 11 => {
                     self.serve_dead_letters().await;
                 }
                 _ => self.work_again().await,
@@ -59,7 +59,7 @@ impl Client {
                 Patch::Clear => Patch::Clear,
             },
         };
-        let action = if self.has_conditions() && self.rng.random_range(0..3) == 0 {
+        let action = if self.rng.random_range(0..3) == 0 {
             let is_private = Some(self.rng.random_range(0..4) == 0);
             let reserve_after_ms = self.patch(100, 1_000);
             Action::PlaceQueue { set, placement: SetPlacement { is_private, reserve_after_ms } }

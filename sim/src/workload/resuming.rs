@@ -28,14 +28,11 @@ pub(super) fn has_queue(queue: &QueueName) -> bool {
 }
 
 impl Client {
-    /// Runs an attempt every few seconds, once the cluster follows log version 7.
+    /// Runs an attempt every few seconds.
     pub(super) async fn resume_jobs(mut self) {
         let queue = format!("{PREFIX}{}", self.name);
         let mut records = BTreeMap::new();
         while self.pause(500, 2_500).await {
-            if self.handle.log_version().in_force < Version::SEVENTH.0 {
-                continue;
-            }
             let held = self.claim_unchecked(&queue).await;
             if held.is_empty() {
                 let job = self.fresh_name();

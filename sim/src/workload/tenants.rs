@@ -64,8 +64,7 @@ impl Client {
         let command = if self.rng.random() {
             Command::Fail(Fail { holding, error: None, retry: Retry::After(delay_ms) })
         } else {
-            ReleaseWithDetails::undelivered(holding, delay_ms)
-                .command(self.handle.log_version().in_force)
+            ReleaseWithDetails::undelivered(holding, delay_ms).command()
         };
         _ = self.answer(command).await;
     }
@@ -109,8 +108,6 @@ impl Client {
     }
 
     fn tenant(&mut self) -> ShareName {
-        let takes_any_text = self.handle.log_version().in_force >= Version::SEVENTH.0;
-        let count = if takes_any_text { 3 } else { 2 };
-        name(["ann", "bob", "Zoë & Co"][self.rng.random_range(0..count)], ShareName::parse)
+        name(["ann", "bob", "Zoë & Co"][self.rng.random_range(0..3)], ShareName::parse)
     }
 }

@@ -227,20 +227,11 @@ fn files_overwritten_while_they_are_open_end_the_archive_at_the_most() {
 }
 
 #[test]
-fn blocks_are_written_only_from_log_version_7_on() {
-    use crate::queue::Version;
-    for (log_version, single_jobs) in [(Version::SIXTH, 20), (Version::SEVENTH, 0)] {
-        let parent = tempfile::tempdir().unwrap();
-        let archive = started(options(&parent));
-        let mut jobs = samples::offered(samples::departed(20));
-        for job in &mut jobs {
-            job.log_version = log_version;
-        }
-        archive.offer(jobs);
-        until(&archive, |status| status.jobs == 20);
-        assert_eq!(
-            (ids(&archive).len(), archive.shared.store().unwrap().single_jobs()),
-            (20, single_jobs)
-        );
-    }
+fn jobs_that_leave_together_are_written_in_blocks() {
+    let parent = tempfile::tempdir().unwrap();
+    let archive = started(options(&parent));
+    archive.offer(samples::offered(samples::departed(20)));
+    until(&archive, |status| status.jobs == 20);
+    assert_eq!(ids(&archive).len(), 20);
+    assert_eq!(archive.shared.store().unwrap().single_jobs(), 0);
 }

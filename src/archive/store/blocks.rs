@@ -106,7 +106,7 @@ impl BlockIndex {
 }
 
 impl Store {
-    /// Writes the jobs that aren't stored yet, in blocks of up to `block_jobs`. With 1, release 0.4 can read them.
+    /// Writes the jobs that aren't stored yet, in blocks of up to `block_jobs`.
     pub(in crate::archive) fn put(
         &self,
         mut jobs: Vec<EncodedJob>,

@@ -11,12 +11,8 @@ use crate::{
     wire::{AuditQuery, AuditResponse, AuditedCall},
 };
 
-/// The first version of the log that has an audit.
-const LOG_VERSION: u32 = 5;
-
 pub(super) async fn list(OperatorCall(call): OperatorCall) -> Result<Reply, Failure> {
     let query = AuditQuery::parse(call.query.as_deref())?;
-    call.must_follow(LOG_VERSION).await?;
     let limit = usize::try_from(query.limit).expect("the range was checked");
     let since = WallMs(query.since_ms.unwrap_or(0));
     let looked = |state: &State| {

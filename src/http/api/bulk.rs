@@ -19,7 +19,7 @@ use crate::{
     node::{Consistency, ValueAtRevision},
     queue::{
         self, Action, BulkAction, BulkCommand, ChangeJob, Dependencies, ErrorGroups, Filter,
-        JOBS_AT_ONCE, JobChange, JobId, JobNumber, JobState, Rejection, Rev, State, Version,
+        JOBS_AT_ONCE, JobChange, JobId, JobNumber, JobState, Rejection, Rev, State,
     },
     wire::{
         BulkAmong, BulkDeed, BulkDone, BulkRequest, BulkResponse, ChangeRequest, ChangeResponse,
@@ -58,7 +58,6 @@ pub(super) async fn change(mut call: Call) -> Result<Reply, Failure> {
 
 pub(super) async fn bulk(mut call: Call) -> Result<Reply, Failure> {
     let (mut among, retrying) = BulkAmong::parse_with_retrying(&call.body_alone()?)?;
-    call.must_follow(4).await?;
     let request_id = among.request.request_id.take();
     // A retry sends the same request, even if its filter now finds other jobs.
     let mut asked = serde_json::to_string(&among).expect("plain data serializes");
@@ -71,7 +70,7 @@ pub(super) async fn bulk(mut call: Call) -> Result<Reply, Failure> {
         only_retried_if_blocked: request.ignore_dependencies,
         ..command::filter_of(request.filter)
     };
-    let unblocks = filter.only_retried_if_blocked && selects_blocked(&call, &filter).await?;
+    let unblocks = filter.only_retried_if_blocked && selects_blocked(&filter);
     if filter.states.is_empty() {
         filter.states = request.deed.states(request.change.as_ref());
     }
@@ -143,14 +142,11 @@ pub(super) async fn bulk(mut call: Call) -> Result<Reply, Failure> {
 
 /// Whether a retry that ignores dependencies also applies to the jobs that an earlier retry left blocked. It does unless the
 /// caller has narrowed the states. With several ids, the command line names all finished states.
-async fn selects_blocked(call: &Call, filter: &Filter) -> Result<bool, Failure> {
-    if filter.states.contains(&JobState::Blocked) {
-        return call.must_follow(Version::EIGHTH.0).await.map(|()| true);
-    }
+fn selects_blocked(filter: &Filter) -> bool {
     let mut finished = JobState::ALL.into_iter().filter(|state| state.is_terminal());
     let is_any_state = filter.states.is_empty()
         || !filter.ids.is_empty() && finished.all(|state| filter.states.contains(&state));
-    Ok(is_any_state && call.server.handle.log_version().in_force >= Version::EIGHTH.0)
+    is_any_state || filter.states.contains(&JobState::Blocked)
 }
 
 /// Divides an action among the jobs that were found.

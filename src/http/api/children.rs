@@ -13,7 +13,7 @@ use crate::{
     node::{Consistency, Unavailable, ValueAtRevision},
     queue::{
         AddChildren, Command, CommandReply, JobId, LeaseRef, NAME_DEFAULT, QueueName, RowView,
-        SET_RESULT_BYTES_MAX, SetOwner, SetView, State, StepName, Version,
+        SET_RESULT_BYTES_MAX, SetOwner, SetView, State, StepName,
     },
     wire::{
         AddChildrenRequest, AddChildrenResponse, ApiError, ChildRow, ChildState, ChildrenQuery,
@@ -89,7 +89,6 @@ pub(super) async fn list(call: Call) -> Result<Reply, Failure> {
     if query.token.is_none() {
         call.caller.must_have(READ)?;
     }
-    call.must_follow(Version::EIGHTH.0).await?;
     let look = |state: &State| {
         state.outline(&work_id).filter(|job| call.sees(job.queue.as_ref()))?;
         let holding = query.token.map(|token| LeaseRef { job: work_id.clone(), token });

@@ -10,7 +10,7 @@ use crate::{
         connection::{Activity, UndeliveredJobs},
         convert::{command, present},
     },
-    queue::{ClaimedJob, Command, LeaseRef, Outcome, Rev},
+    queue::{ClaimedJob, Command, LeaseRef, Outcome, Rev, Version},
     wire::{ClaimBatchResponse, ClaimKind, ClaimRequest, ClaimResponse, Done, Work},
 };
 
@@ -63,10 +63,7 @@ async fn claimed(mut call: Call, kind: ClaimKind) -> Result<ClaimedJobs, Failure
     let request_id = named.unwrap_or_else(|| call.fresh_request_id());
     let wants_dependencies = request.dependencies;
     let claim = command::claim(request, kind, request_id);
-    if !claim.with.capacity.is_empty() || claim.rank > 0 {
-        // Only nodes with version 4 of the log can read a claim with a capacity or a rank.
-        call.must_follow(4).await?;
-    }
+    call.must_follow(Version::OLDEST_SERVED).await?;
     // Granted jobs are always sent, however much memory the response takes. So the memory limit is checked before the
     // claim.
     call.activity.check_capacity(call.caller.id())?;
@@ -124,13 +121,12 @@ pub(super) async fn end_and_claim(
     let wants_dependencies = next.dependencies;
     let claim = command::claim(next, kind, request_id);
     call.claims_within(&claim.with.claim.queues)?;
-    let can_claim = claim.command().since() <= handle.log_version().in_force;
-    let can_claim = can_claim && !call.server.rate_limits.is_used_up(&call.caller);
+    let can_claim = !call.server.rate_limits.is_used_up(&call.caller);
     if ends.is_empty() || !can_claim || call.activity.check_capacity(call.caller.id()).is_err() {
         return Ok((call.submit(ends).await?, NextJobs::default()));
     }
-    call.must_follow_all(&ends).await?;
-    let ends = call.within(ends).await?;
+    call.must_follow(Version::OLDEST_SERVED).await?;
+    let ends = call.within(ends)?;
     let ended = handle.end_and_claim(ends, claim, call.hold, is_named).await;
     let (outcomes, claimed, rev) = ended.map_err(|error| refusal(handle, error))?;
     let grants = (!is_named).then(|| UndeliveredJobs::new(handle.clone(), holdings(&claimed)));

@@ -72,10 +72,8 @@ fn check(lockout: &InsecureAccessReport) -> Result<(), ApiError> {
         );
     }
     if !lockout.restarted.is_empty() {
-        let known = lockout.restarted.iter().map(|(node, known_for_ms)| match known_for_ms {
-            Some(ms) => format!("{node} for {}", for_people(*ms)),
-            None => format!("{node} for an unknown time"),
-        });
+        let known = lockout.restarted.iter();
+        let known = known.map(|(node, ms)| format!("{node} for {}", for_people(*ms)));
         _ = write!(
             error,
             " Servers know their callers only since their last restart: {}. A program that calls once a day may be missing, so wait \
@@ -113,13 +111,13 @@ mod tests {
         let lockout = InsecureAccessReport {
             nodes: [("n2".to_owned(), "has no cluster key")].into(),
             callers: [caller(1, false), caller(2, true)].into(),
-            restarted: [("n1".to_owned(), Some(180_000)), ("n3".to_owned(), None)].into(),
+            restarted: [("n1".to_owned(), 180_000), ("n3".to_owned(), 240_000)].into(),
         };
         let error = check(&lockout).unwrap_err();
         for part in [
             "n2 (has no cluster key)",
             "10.0.0.1 (without an access token, 3 min 0 s ago), 10.0.0.2 (unencrypted, 3 min 0 s ago)",
-            "restart: n1 for 3 min 0 s, n3 for an unknown time.",
+            "restart: n1 for 3 min 0 s, n3 for 4 min 0 s.",
             "`force`",
         ] {
             assert!(error.error.contains(part), "{}", error.error);

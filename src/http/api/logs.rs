@@ -13,9 +13,7 @@ use crate::{
         Consistency, DropReason, LogCopies, LogHeader, LogWrite, PageStart, StoredLog,
         ValueAtRevision,
     },
-    queue::{
-        AttemptOrigin, AttemptView, JobId, JobOrTombstone, JobState, JobView, Rev, State, Version,
-    },
+    queue::{AttemptOrigin, AttemptView, JobId, JobOrTombstone, JobState, JobView, Rev, State},
     wire::{
         ApiError, Code, DeleteLogsResponse, Freshness, Item, LogAttempt, LogGap, LogItem, LogPiece,
         LogPosition, LogReceipt, LogStatus, LogsQuery, LogsResponse, WriteLogsRequest,
@@ -32,8 +30,6 @@ const LATE_OUTPUT_MS: u64 = 3000;
 
 pub(super) async fn write(mut call: Call) -> Result<Reply, Failure> {
     let WriteLogsRequest { items } = WriteLogsRequest::parse(&call.body_alone()?)?;
-    // Release 0.4 would never delete the files.
-    call.must_follow(Version::SEVENTH.0).await?;
     let (handle, logs) = (&call.server.handle, call.server.handle.logs());
     let (newest, rev) = (items.iter().map(|item| item.token.0).max(), handle.rev());
     let consistency =
@@ -159,7 +155,6 @@ struct VisibleJob {
 }
 
 async fn find(call: &Call, id: &JobId) -> Result<VisibleJob, Failure> {
-    call.must_follow(Version::SEVENTH.0).await?;
     let handle = &call.server.handle;
     let read = |consistency| handle.read(consistency, call.hold, |state| state.job(id));
     if let Ok(Ok(job)) = timeout(FRESHNESS_TIMEOUT, read(Consistency::Linearizable)).await {

@@ -17,9 +17,9 @@ use crate::{
         shared::Tls,
     },
     node::{
-        Consistency, EventMetrics, GossipMetrics, Handle, HistogramSnapshot, JobAndWorkerAges,
-        JobEventCounts, JobMetrics, MemberRole, MemberState, MemoryUse, Metrics, Problem,
-        ProblemCode, Status, TokenExpiry,
+        Consistency, EventMetrics, GossipMetrics, Handle, HistogramSnapshot, JobEventCounts,
+        JobMetrics, MemberRole, MemberState, MemoryUse, Metrics, Problem, ProblemCode, Status,
+        TokenExpiry,
     },
     queue::{DeadLettersView, JobState, QueueName, QueueTotals, Rev, State, Totals, WallMs},
 };
@@ -46,7 +46,7 @@ pub(super) async fn metrics(call: Call) -> Result<Response, Failure> {
     let mut registry = Registry::with_prefix("queue");
     register_node(&mut registry, handle);
     let (totals, wall) = view.value;
-    register_jobs(&mut registry, totals, &PendingJobAges { ages: handle.ages(), wall }, view.rev);
+    register_jobs(&mut registry, totals, handle.ages().now(wall), view.rev);
     register_dead_letters(&mut registry, &dead_letters);
     register_troubles(&mut registry, &call.server.overview().troubles);
     register_ends(&mut registry, handle, call.server.tls.as_ref());
@@ -297,26 +297,6 @@ fn register_under_way(registry: &mut Registry, metrics: &Metrics) {
     registry.register("reads_under_way", help, number(metrics.reads));
 }
 
-/// The times since which pending jobs could run.
-struct PendingJobAges {
-    ages: JobAndWorkerAges,
-    wall: WallMs,
-}
-
-impl PendingJobAges {
-    /// Replaces the time at which a queue's oldest pending job was added by the time since which it
-    /// could run.
-    fn since(&self, queue: &QueueName, totals: &mut QueueTotals) {
-        let now = self.now();
-        let since = |added| WallMs(now.0.saturating_sub(self.ages.waited_ms(queue, added, now)));
-        totals.oldest_pending = totals.oldest_pending.map(since);
-    }
-
-    fn now(&self) -> WallMs {
-        self.ages.now(self.wall)
-    }
-}
-
 fn register_troubles(registry: &mut Registry, troubles: &[Problem]) {
     const FULL_IN_SECONDS_MAX: u64 = 6 * 3600;
     let gauges = Family::<Labels<1>, Gauge>::default();
@@ -363,14 +343,7 @@ fn register_ends(registry: &mut Registry, handle: &Handle, tls: Option<&Tls>) {
     registry.register_with_unit("certificate_expires_in", help, Unit::Seconds, OptionalGauge(left));
 }
 
-fn register_jobs(
-    registry: &mut Registry,
-    mut totals: Totals,
-    waits: &PendingJobAges,
-    Rev(rev): Rev,
-) {
-    totals.queues.iter_mut().for_each(|(queue, totals)| waits.since(queue, totals));
-    let now = waits.now();
+fn register_jobs(registry: &mut Registry, totals: Totals, now: WallMs, Rev(rev): Rev) {
     registry.register("rev", "The revision that this node has applied", number(rev));
     registry.register("queues", "Existing queues", number(totals.queues.len()));
     let help = "Finished jobs that were removed, and whose ids are still known";

@@ -13,8 +13,8 @@ use crate::{
     },
     node::{Consistency, Unavailable, ValueAtRevision},
     queue::{
-        Action, ClockMs, Command, NAME_DEFAULT, Operation, Patch, QueueName, Rejection, RequestId,
-        SetPlacement, SetQueue, ShareName, Version,
+        Action, ClockMs, Command, NAME_DEFAULT, Operation, QueueName, Rejection, RequestId,
+        ShareName,
     },
     wire::{
         Code, Done, Freshness, LimitedShare, NamesQuery, OperationRequest, PauseQueueRequest,
@@ -112,26 +112,13 @@ pub(super) async fn pause(mut call: Call) -> Result<Reply, Failure> {
         || respond(&call, name.clone(), Done::Paused, request.request_id.clone(), action.clone());
     match pause().await {
         Err(failure) if failure.error.code == Code::NotFound && has_worker(&call, &name).await => {
-            let action = create_for_pause(&call, name.clone()).await?;
+            // The queue's first add decides whether it is private.
+            let action = Action::CreateProvisionalQueue(name.clone());
             let create = Operation { request_id: call.fresh_request_id(), action };
             call.submit_one(Command::Operate(create)).await?;
             pause().await
         }
         paused => paused,
-    }
-}
-
-/// The action that creates a queue before its first job, and leaves it to that add whether the queue is private.
-async fn create_for_pause(call: &Call, queue: QueueName) -> Result<Action, Failure> {
-    match call.must_follow(Version::EIGHTH.0).await {
-        Ok(()) => Ok(Action::CreateProvisionalQueue(queue)),
-        // An older log must decide now. The add may ask for a private queue, whose jobs must not reach other workers.
-        Err(failure) if failure.error.code == Code::WrongState => {
-            let is_private = Some(queue.as_str() != NAME_DEFAULT);
-            let placement = SetPlacement { is_private, reserve_after_ms: Patch::Keep };
-            Ok(Action::PlaceQueue { set: SetQueue::unchanged(queue), placement })
-        }
-        Err(failure) => Err(failure),
     }
 }
 

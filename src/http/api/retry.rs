@@ -16,7 +16,6 @@ use crate::{
     node::{Consistency, Unavailable, ValueAtRevision},
     queue::{
         Action, Dependencies, JobId, Rejection, RequestId, RetryJobs, RetrySearch, Rev, State,
-        Version,
     },
     wire::{Done, Retried, RetryRequest, RetryResponse},
 };
@@ -144,10 +143,8 @@ async fn find(call: &Call, retry: &RetryJobs) -> Result<RetriableJobs, Unavailab
 
 /// The ids of the jobs that were found, each with the number of its dependencies.
 fn named(state: &State, search: &RetrySearch) -> Vec<(JobId, usize)> {
-    // Before version 4, the log lacks the operation that ends a call in steps.
-    let count = |job: &JobId| if state.version() < 4 { 0 } else { state.dependency_count(job) };
     let ids = search.jobs.iter().filter_map(|number| state.id_of(*number));
-    ids.map(|job| (job.clone(), count(job))).collect()
+    ids.map(|job| (job.clone(), state.dependency_count(job))).collect()
 }
 
 fn how_many(state: &State, retry: &RetryJobs) -> Option<usize> {
@@ -164,9 +161,6 @@ async fn dry_run_of(
     let mut skipped = None;
     let (work_ids, more, rev) = match &request.which {
         Retried::Job { work_id } => {
-            if !request.only.is_empty() {
-                call.must_follow(Version::NINTH.0).await?;
-            }
             let looked = |state: &State| {
                 if !request.only.is_empty() {
                     state.check_retry_only(work_id, &request.only, dependencies)?;

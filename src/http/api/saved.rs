@@ -18,7 +18,7 @@ use crate::{
     queue::{
         self, CallEffect, ChildrenView, Command, CommandReply, Fail, JobId, LeaseRef, NamedValue,
         Restart, Retry, Rev, SAVED_VALUE_BYTES_MAX, Save, SavedView, State, StepErrorView,
-        StepFailure, StepName, Token, Version, WAIT_TIMEOUT_MS_MAX, Wait, WaitStatus, WaitView,
+        StepFailure, StepName, Token, WAIT_TIMEOUT_MS_MAX, Wait, WaitStatus, WaitView,
         WorkflowWait,
     },
     wire::{
@@ -36,8 +36,6 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     if token.is_none() {
         call.caller.must_have(READ)?;
     }
-    // A worker must learn that it can't save before its first step runs.
-    call.must_follow(if workflow { Version::EIGHTH } else { Version::SEVENTH }.0).await?;
     let is_wanted = |other: &StepName| name.as_ref().is_none_or(|name| name == other);
     let more = |state: &State| {
         let sets = state
@@ -258,7 +256,6 @@ async fn within_limit(
         return Ok(value);
     }
     drop(value);
-    call.must_follow(Version::SEVENTH.0).await?;
     fail_job(call, holding.clone(), ApiError::too_large("value", bytes, SAVED_VALUE_BYTES_MAX))
         .await
 }

@@ -11,7 +11,7 @@ use crate::{
         convert::{JobHint, command, present},
     },
     node::{Consistency, LeaseWatch},
-    queue::{AttemptMark, Command, Heartbeat, JobId, LeaseRef, Outcome, Retry, State, Version},
+    queue::{AttemptMark, Command, Heartbeat, JobId, LeaseRef, Outcome, Retry, State},
     wire::{
         AndClaim, AndNext, ApiError, BeatStatus, ClaimKind, ClaimRequest, CompleteBatchRequest,
         CompleteBatchResponse, CompleteRequest, Done, HeartbeatRequest, HeartbeatResponse, Item,
@@ -185,10 +185,7 @@ pub(super) async fn fail(mut call: Call) -> Result<Reply, Failure> {
             call.server.handle.read(Consistency::Linearizable, call.hold, backoff).await?.value;
     }
     let mut fail = command::fail(fail);
-    if interrupted
-        && fail.retry == Retry::Backoff
-        && call.server.handle.log_version().in_force >= Version::EIGHTH.0
-    {
+    if interrupted && fail.retry == Retry::Backoff {
         fail.retry = Retry::Interrupted;
     }
     let mark = (!forget.is_empty())
@@ -203,9 +200,6 @@ pub(super) async fn release(mut call: Call) -> Result<Reply, Failure> {
     let (work_id, pause_ms) = (release.work_id.clone(), release.pause_share_ms);
     let release = command::release(release);
     let pause = command::pause_share(&release.release.holding, pause_ms);
-    let commands = pause
-        .into_iter()
-        .chain([release.command(call.server.handle.log_version().in_force)])
-        .collect();
+    let commands = pause.into_iter().chain([release.command()]).collect();
     end(&call, work_id, commands, None, Vec::new()).await
 }

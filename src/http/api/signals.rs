@@ -13,7 +13,7 @@ use crate::{
     node::{NotAppliedReason, Unavailable},
     queue::{
         CallEffect, Command, CommandReply, Rejection, Rev, SavedRefusal, SendMessage, Signal,
-        Version, WaitStatus,
+        WaitStatus,
     },
     wire::{SendRequest, SendResponse, SignalRequest, SignalResponse},
 };
@@ -25,11 +25,7 @@ pub(super) async fn signal(mut call: Call) -> Result<Reply, Failure> {
     let SignalRequest { work_id, name, value } = SignalRequest::parse(&call.body_alone()?)?;
     let value = without_blanks(value.unwrap_or_default().get()).into();
     let signal = Box::new(Signal { job: work_id.clone(), name, value });
-    let command = if call.server.handle.log_version().in_force >= Version::EIGHTH.0 {
-        Command::SignalWith { digest: digest(&signal.value), signal }
-    } else {
-        Command::Signal(signal)
-    };
+    let command = Command::SignalWith { digest: digest(&signal.value), signal };
     let (duplicate, rev) = deliver(&call, command).await?;
     Ok(Reply::ok(&SignalResponse { status: WaitStatus::Signalled, work_id, duplicate, rev })
         .at(rev))

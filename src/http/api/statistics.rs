@@ -52,7 +52,6 @@ pub(super) async fn rates(call: Call) -> Result<Reply, Failure> {
 /// `GET /usage`.
 pub(super) async fn usage(call: Call) -> Result<Response, Failure> {
     let query = UsageQuery::parse(call.query.as_deref())?;
-    call.must_follow(node::STATISTICS_LOG_VERSION).await?;
     let handle = &call.server.handle;
     let ValueAtRevision { value: all, rev } =
         handle.statistics(consistency(query.freshness), call.hold).await?;

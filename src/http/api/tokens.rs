@@ -8,7 +8,7 @@ use crate::{
         call::{Call, OperatorCall, consistency},
         shared::hash,
     },
-    queue::{Action, CreateToken, Permission, Scope, State, TokenName, TokenRecord},
+    queue::{Action, CreateToken, Permission, State, TokenName, TokenRecord},
     wire::{
         AccessToken, ApiError, AwsKeyResponse, Code, CreateTokenRequest, CreateTokenResponse, Done,
         Freshness, OperationRequest, RevokeTokenResponse, TokenInfo, TokensResponse,
@@ -20,12 +20,8 @@ pub(super) async fn list(OperatorCall(call): OperatorCall) -> Result<Reply, Fail
     let looked = |state: &State| state.access().clone();
     let view = call.server.handle.read(consistency(freshness), call.hold, looked).await?;
     let valid = view.value.tokens().filter(|token| !call.server.has_expired(token));
-    let (mut tokens, rev) = (valid.map(shown).collect::<Vec<_>>(), view.rev);
-    if call.predates_backup_scope {
-        for token in &mut tokens {
-            token.scopes.retain(|scope| *scope != Scope::Backup);
-        }
-    }
+    let tokens: Vec<_> = valid.map(shown).collect();
+    let rev = view.rev;
     Ok(Reply::ok(&TokensResponse { count: tokens.len(), tokens, rev }).at(rev).seen(freshness))
 }
 

@@ -230,7 +230,7 @@ fn too_large(bytes_max: usize) -> ApiError {
 }
 
 /// The network may have paused for a moment, so the client may retry (RFC 9110 §15.5.9). There is no other code for
-/// this, because older clients only know the codes of their table.
+/// this, because released clients only know the codes of their table.
 fn too_slow() -> Failure {
     let error = ApiError::new(Code::InvalidJson, "The body arrived too slowly. Try again.");
     let error = ApiError { retryable: true, ..error.with("field", "body") };

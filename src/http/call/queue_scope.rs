@@ -1,19 +1,14 @@
 //! Confines the calls of a queue-scoped token to the token's queues.
 //!
-//! The state machine enforces this ([`crate::queue::Command::Within`]). Until the cluster has switched to version 6 of the log,
-//! a job's queue is looked up before the command is proposed, and workers, groups and schedules aren't kept apart.
+//! The state machine enforces this ([`crate::queue::Command::Within`]).
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use hyper::Method;
 
 use super::{Route, request::Call};
 use crate::{
-    http::answer::Failure,
-    node::Consistency,
-    queue::{
-        Command, JobId, NewJob, Permission, QueueName, QueueRestriction, State, Version, WorkerId,
-    },
+    queue::{Command, JobId, Permission, QueueName, QueueRestriction, WorkerId},
     wire::{ApiError, Code},
 };
 
@@ -53,30 +48,18 @@ pub(crate) fn allows_restricted_tokens(Route { method, path, .. }: &Route) -> bo
         .contains(path)
 }
 
-/// The jobs that a command concerns.
-#[derive(Default)]
-struct AffectedJobs<'command> {
-    /// New jobs.
-    new: Vec<&'command NewJob>,
-    /// Jobs that must exist.
-    known: Vec<&'command JobId>,
-}
-
-impl<'command> AffectedJobs<'command> {
-    /// Returns `None` if the command isn't about single jobs.
-    fn by(command: &'command Command) -> Option<Self> {
-        let named = match command {
-            Command::CancelLate(it) => Some(&it.holding.job),
-            Command::Send(it) => Some(&it.job),
-            Command::Signal(it) | Command::SignalWith { signal: it, .. } => Some(&it.job),
-            Command::Cancel(it) => Some(&it.job),
-            Command::Heartbeat(_) | Command::AddChildren(_) | Command::Announce(_) => None,
-            Command::Within(_) => return None,
-            _ if command.added().is_some() || command.holdings().next().is_some() => None,
-            _ => return None,
-        };
-        let known = command.holdings().map(|it| &it.job).chain(named).collect();
-        Some(Self { new: command.new_jobs().jobs.iter().collect(), known })
+/// Whether a command concerns single jobs, so that the state machine can keep it within a token's queues.
+fn is_about_single_jobs(command: &Command) -> bool {
+    match command {
+        Command::CancelLate(_)
+        | Command::Send(_)
+        | Command::SignalWith { .. }
+        | Command::Cancel(_)
+        | Command::Heartbeat(_)
+        | Command::AddChildren(_)
+        | Command::Announce(_) => true,
+        Command::Within(_) => false,
+        _ => command.added().is_some() || command.holdings().next().is_some(),
     }
 }
 
@@ -91,11 +74,9 @@ impl Call {
         self.caller.permission().filter(|permission| !permission.has_all_queues())
     }
 
-    /// The caller's queues, if it has only some and the rules can keep it within them.
+    /// The caller's queues, if it has only some.
     fn reach(&self) -> Option<QueueRestriction> {
-        let limits = self.limits()?;
-        let is_known = self.server.handle.log_version().in_force >= Version::SIXTH.0;
-        is_known.then(|| QueueRestriction(Arc::new(limits.queues.clone())))
+        self.limits().map(|limits| QueueRestriction(Arc::new(limits.queues.clone())))
     }
 
     /// The worker that calls under this name.
@@ -104,43 +85,23 @@ impl Call {
     }
 
     /// Limits commands to the caller's queues. Fails if one of them adds a job to another queue.
-    pub(crate) async fn within(&self, commands: Vec<Command>) -> Result<Vec<Command>, Failure> {
-        if self.limits().is_none() {
-            return Ok(commands);
+    pub(crate) fn within(&self, commands: Vec<Command>) -> Result<Vec<Command>, ApiError> {
+        let Some(restriction) = self.reach() else { return Ok(commands) };
+        if !commands.iter().all(is_about_single_jobs) {
+            return Err(all_queues_needed());
         }
-        let all = commands.iter().map(AffectedJobs::by).collect::<Option<Vec<_>>>();
-        let all = all.ok_or_else(all_queues_needed)?;
+
+        let new_jobs = commands.iter().flat_map(|command| command.new_jobs().jobs);
         let batches = commands.iter().filter_map(|command| match command {
             Command::AddChildren(page) => page.batch_queue(),
             _ => None,
         });
-        let mut queues = all.iter().flat_map(|one| &one.new).map(|job| &job.queue).chain(batches);
+        let mut queues = new_jobs.map(|job| &job.queue).chain(batches);
         if let Some(queue) = queues.find(|queue| !self.sees(Some(queue))) {
-            return Err(foreign_queue(queue.as_str()).into());
+            return Err(foreign_queue(queue.as_str()));
         }
-        if let Some(reach) = self.reach() {
-            return Ok(commands.into_iter().map(|command| reach.limit(command)).collect());
-        }
-        self.look_up(&all, matches!(commands[..], [Command::Cancel(_)])).await?;
-        Ok(commands)
-    }
 
-    /// Fails if one of the jobs is in another queue now. With `must_exist` also if it is unknown, because it may be on its way.
-    async fn look_up(&self, all: &[AffectedJobs<'_>], must_exist: bool) -> Result<(), Failure> {
-        let new: Vec<&JobId> = all.iter().flat_map(|one| &one.new).map(|job| &job.id).collect();
-        let awaited = all.iter().flat_map(|one| &one.new).flat_map(|job| &job.depends_on);
-        let named: Vec<&JobId> =
-            awaited.chain(all.iter().flat_map(|one| one.known.clone())).collect();
-        let queues = self.queues_of([&new[..], &named].concat()).await?;
-        let is_foreign =
-            |id: &&JobId| queues.get(id).map_or(must_exist, |queue| !self.sees(queue.as_ref()));
-        if let Some(taken) = new.into_iter().find(is_foreign) {
-            let error = format!("The id {taken} is taken by another job.");
-            return Err(ApiError::new(Code::IdConflict, error)
-                .with("work_id", taken.as_str())
-                .into());
-        }
-        named.into_iter().find(is_foreign).map_or(Ok(()), |foreign| Err(no_job(foreign).into()))
+        Ok(commands.into_iter().map(|command| restriction.limit(command)).collect())
     }
 
     /// Fails if a filter for this queue, or with `None` for all queues, could match jobs that the caller may not see.
@@ -163,24 +124,6 @@ impl Call {
             own.join(", ")
         );
         Err(ApiError::new(Code::Forbidden, error).with("field", "queues"))
-    }
-
-    /// The queue of each job that exists; `None` for jobs that have left the state.
-    async fn queues_of(
-        &self,
-        ids: Vec<&JobId>,
-    ) -> Result<BTreeMap<JobId, Option<QueueName>>, Failure> {
-        let looked = |state: &State| {
-            let queue_of = |id: &&JobId| state.outline(id).map(|job| (job.id, job.queue));
-            ids.iter().filter_map(queue_of).collect::<BTreeMap<_, _>>()
-        };
-        let handle = &self.server.handle;
-        let here = handle.read(Consistency::Stale, self.hold, looked).await?.value;
-        if ids.iter().all(|id| here.contains_key(id)) {
-            return Ok(here);
-        }
-        // This node may not have applied the job yet.
-        Ok(handle.read(Consistency::Linearizable, self.hold, looked).await?.value)
     }
 }
 

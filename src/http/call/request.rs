@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use hyper::{
     HeaderMap, Method, Request,
-    header::{ACCEPT, CONTENT_LENGTH, HeaderName, USER_AGENT},
+    header::{CONTENT_LENGTH, HeaderName},
 };
 
 use super::{
@@ -24,7 +24,9 @@ use crate::{
         shared::{Caller, ServerState},
     },
     node::{Consistency, Unavailable},
-    queue::{Action, Command, InvalidName, JobId, Operation, Outcome, RequestId, Rev, State},
+    queue::{
+        Action, Command, InvalidName, JobId, Operation, Outcome, RequestId, Rev, State, Version,
+    },
     wire::{AddRequest, ApiError, Code, CompleteRequest, Freshness, percent_decoded},
 };
 
@@ -72,12 +74,6 @@ pub(crate) struct Call {
     body: Bytes,
     /// The header `Idempotency-Key`.
     pub(crate) idempotency_key: Option<RequestId>,
-    /// Whether the caller is the CLI or the Rust client of a release up to 0.4. They reject a whole response if one job has a
-    /// group or share that is no [simple key](crate::queue::is_simple_key).
-    pub(super) needs_simple_keys: bool,
-    /// Whether the caller is the CLI or the Rust client of a release up to 0.5. They reject a list of tokens with the scope
-    /// `backup`.
-    pub(crate) predates_backup_scope: bool,
     /// The request's connection.
     pub(crate) activity: Arc<Activity>,
     pub(crate) caller: Caller,
@@ -119,23 +115,7 @@ impl FromRequest for Call {
         let hold = hold(&parts.headers, server.limits.hold.get())?;
         let idempotency_key = idempotency_key(&parts.headers)?;
         let query = parts.uri.query().map(str::to_owned);
-        let has = |name| parts.headers.contains_key(name);
-        let needs_simple_keys = !has(USER_AGENT) && has(X_QUEUE_HOLD_MS) && has(ACCEPT);
-        let agent = parts.headers.get(USER_AGENT);
-        let predates_backup_scope = needs_simple_keys
-            || agent.is_some_and(|it| it.as_bytes().starts_with(b"quorate-rust/0.5."));
-        Ok(Self {
-            server,
-            hold,
-            query,
-            parameter,
-            body,
-            idempotency_key,
-            needs_simple_keys,
-            predates_backup_scope,
-            activity,
-            caller,
-        })
+        Ok(Self { server, hold, query, parameter, body, idempotency_key, activity, caller })
     }
 }
 
@@ -237,43 +217,37 @@ impl Call {
     }
 
     /// Fails unless the cluster has switched to this version of the log or a later one.
-    pub(crate) async fn must_follow(&self, version: u32) -> Result<(), Failure> {
+    pub(crate) async fn must_follow(&self, version: Version) -> Result<(), Failure> {
         let handle = &self.server.handle;
-        if handle.log_version().in_force >= version {
+        if handle.has_log_version(version) {
             return Ok(());
         }
+
         // This node may be the last to learn that the cluster has switched its version, so it asks for the newest
         // state.
         let deadline = tokio::time::Instant::now() + self.hold;
-        let (view, waits_for) = loop {
+        let (in_force, waits_for) = loop {
             let view = handle.read(Consistency::Linearizable, self.hold, State::version).await?;
-            if view.value >= version {
+            if view.value >= version.0 {
                 return Ok(());
             }
-            // If no server holds it up, the switch is in progress, as in a new cluster's first moments.
+            // If no server holds it up, the switch is in progress.
             let waits_for = handle.log_version().waits_for;
             if waits_for.is_some() || tokio::time::Instant::now() >= deadline {
-                break (view, waits_for);
+                break (view.value, waits_for);
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         };
-        let waits_for = waits_for.unwrap_or_else(|| "the leader, which is about to".to_owned());
-        // The caller may have several addresses.
-        let named = waits_for.replacen("this node", &self.server.handle.status().raft.me.label, 1);
-        let error = format!(
-            "This call requires version {version} of the log, and the cluster hasn't switched to it yet. The switch \
-             waits for {named}."
-        );
-        let error = ApiError::new(Code::WrongState, error).with("waits_for", waits_for);
-        Err(error.with("log_version", view.value).into())
-    }
 
-    /// Fails unless the cluster's log can have all of these commands.
-    pub(crate) async fn must_follow_all(&self, commands: &[Command]) -> Result<(), Failure> {
-        match commands.iter().map(Command::since).max() {
-            Some(version @ 2..) => self.must_follow(version).await,
-            _ => Ok(()),
-        }
+        let waits_for = waits_for.unwrap_or_else(|| "the leader".to_owned());
+        // The caller may have several addresses.
+        let named = waits_for.replacen("this node", &handle.status().raft.me.label, 1);
+        let error = format!(
+            "This call requires version {} of the log, but the cluster still has version {in_force}. The switch waits for {named}.",
+            version.0
+        );
+        let error = ApiError::new(Code::NotReady, error).with("retry_after_ms", 1000);
+        Err(error.with("waits_for", waits_for).with("log_version", in_force).into())
     }
 
     /// The command for a completion. Each job of `then` gets an id if it has none.
@@ -286,8 +260,8 @@ impl Call {
         if commands.is_empty() {
             return Ok(Vec::new());
         }
-        self.must_follow_all(&commands).await?;
-        let commands = self.within(commands).await?;
+        self.must_follow(Version::OLDEST_SERVED).await?;
+        let commands = self.within(commands)?;
         let handle = &self.server.handle;
         handle.submit(commands, self.hold).await.map_err(|error| refusal(handle, error))
     }

@@ -1,12 +1,10 @@
-//! The parts of a response about jobs that depend on the call: hints, and what the caller may see or can parse.
-
-use sha2::{Digest as _, Sha256};
+//! The parts of a response about jobs that depend on the call: hints, and what the caller may see.
 
 use super::request::Call;
 use crate::{
     http::convert::JobHint,
     node::Consistency,
-    queue::{GroupName, JobId, JobOrTombstone, JobView, Rev, ShareName, State, is_simple_key},
+    queue::{JobId, JobOrTombstone, JobView, Rev, State},
     wire::{AddedItem, Job},
 };
 
@@ -57,23 +55,12 @@ impl Call {
         found.value
     }
 
-    /// A job as this caller gets it: without the names of other tokens' queues, and with keys that its client can parse.
+    /// A job as this caller gets it: without the names of other tokens' queues.
     pub(crate) fn shown(&self, mut job: Job) -> Job {
         for queue in
             job.changes.iter_mut().map(|change| &mut change.queue).chain([&mut job.dead_letter_of])
         {
             queue.take_if(|former| !self.sees(Some(former)));
-        }
-        if self.needs_simple_keys {
-            let simple = |key: &str| {
-                if is_simple_key(key) {
-                    key.to_owned()
-                } else {
-                    format!("{:.32x}", Sha256::digest(key))
-                }
-            };
-            job.group = job.group.and_then(|it| GroupName::parse(&simple(it.as_str())).ok());
-            job.share = job.share.and_then(|it| ShareName::parse(&simple(it.as_str())).ok());
         }
         job
     }

@@ -56,8 +56,7 @@ impl Drop for UndeliveredJobs {
         );
         let handle = self.handle.clone();
         self.runtime.spawn(async move {
-            let version = handle.log_version().in_force;
-            let release = |holding| ReleaseWithDetails::undelivered(holding, 0).command(version);
+            let release = |holding| ReleaseWithDetails::undelivered(holding, 0).command();
             let commands = holdings.into_iter().map(release).collect();
             if let Err(unavailable) = handle.submit(commands, HOLD).await {
                 tracing::warn!(%unavailable, "could not release an undelivered job; its lease will expire");

@@ -79,8 +79,7 @@ pub fn add_one(id: JobId, request: wire::AddRequest) -> Command {
     add(vec![JobToAdd::new(id, request)])
 }
 
-/// The command that adds jobs. It is the oldest one that fits, so that a cluster with older servers refuses only the
-/// jobs that need a newer one.
+/// The command that adds jobs. It is the shortest one that fits.
 pub(crate) fn add(wanted: Vec<JobToAdd>) -> Command {
     let modes = modes(&wanted);
     let add = with_conditions(wanted);

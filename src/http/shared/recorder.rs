@@ -142,18 +142,14 @@ async fn write(recorder: Arc<AuditRecorder>, handle: Handle) {
     recorder.idle.notify_waiters();
 }
 
-/// Tries until the cluster has these records. A repeated request adds none twice. A new cluster follows an earlier version of the
-/// log for a moment, which has no audit.
+/// Tries until the cluster has these records. A repeated request adds none twice.
 async fn write_together(handle: &Handle, records: Vec<AuditRecord>) {
     let request_id = RequestId::parse(&handle.fresh_id()).expect("a fresh id is a name");
     let command = Command::Operate(Operation { request_id, action: Action::Audit(records) });
     loop {
-        if handle.log_version().in_force >= command.since() {
-            let outcomes = handle.submit(vec![command.clone()], HOLD).await;
-            if outcomes.is_ok_and(|outcomes| outcomes.iter().all(|outcome| outcome.result.is_ok()))
-            {
-                return;
-            }
+        let outcomes = handle.submit(vec![command.clone()], HOLD).await;
+        if outcomes.is_ok_and(|outcomes| outcomes.iter().all(|outcome| outcome.result.is_ok())) {
+            return;
         }
         sleep(PAUSE).await;
     }

@@ -15,7 +15,7 @@ use crate::{
     node::Consistency,
     queue::{
         CancelByToken, Command, Complete, EditedField, JobId, JobOrTombstone, LeaseRef, Outcome,
-        QueueName, QueueView, Rejection, SetLease, State, Token, Version, dead_letter_of,
+        QueueName, QueueView, Rejection, SetLease, State, Token, dead_letter_of,
     },
 };
 
@@ -176,8 +176,7 @@ async fn stale(
         }
         Err(rejection) => return Err(refused(rejection, outcome.rev)),
     };
-    let (found, version) =
-        sqs.read_since(outcome.rev, |state: &State| (state.job(&job), state.version())).await?;
+    let found = sqs.read_since(outcome.rev, |state: &State| state.job(&job)).await?;
     let Some(JobOrTombstone::Job(job)) = found else { return Ok(Some(StaleReceiptReason::Gone)) };
     let came_from_here =
         [job.dead_letter_of.as_ref(), dead_letter_of(&job.edits)].contains(&Some(queue));
@@ -188,7 +187,6 @@ async fn stale(
         .any(|it| matches!(it, EditedField::Queue(from) if from == queue));
     let has_token = job.attempts.iter().any(|attempt| attempt.token == token);
     Ok(Some(match (job.queue == *queue, ended_as) {
-        (false, _) if Version(version) < Version::SEVENTH => StaleReceiptReason::Gone,
         (false, _) if came_from_here && has_token => StaleReceiptReason::DeadLetter,
         (false, _) if (came_from_here || was_here) && !job.state.is_terminal() => {
             StaleReceiptReason::Unknown

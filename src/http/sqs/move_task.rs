@@ -17,7 +17,7 @@ use crate::{
     node::Consistency,
     queue::{
         Action, BulkAction, BulkCommand, Command, Filter, JOBS_AT_ONCE, JobChange, JobNumber,
-        JobState, Operation, QueueName, QueueView, RequestId, State, Version,
+        JobState, Operation, QueueName, QueueView, RequestId, State,
     },
 };
 
@@ -27,7 +27,6 @@ const STATES: [JobState; 2] = [JobState::Pending, JobState::Scheduled];
 const READ_MAX: usize = JOBS_AT_ONCE as usize;
 
 pub(super) async fn start(sqs: &SqsCall, request: RawJsonFields) -> Result<Reply, Failure> {
-    sqs.call.must_follow(Version::SEVENTH.0).await?;
     if request.number("MaxNumberOfMessagesPerSecond", 0..=u64::MAX)?.is_some() {
         return Err(invalid(
             "MaxNumberOfMessagesPerSecond isn't supported. Leave it out, and limit the destination with `queue set-queue QUEUE --rate N`.",

@@ -12,15 +12,12 @@ use super::{
     fields::RawJsonFields,
     handles, move_task, queues, receive, send,
 };
-use crate::{
-    http::{
-        answer::{self, Failure, Reply, Response},
-        call::{
-            AdmittedRequest, Call, FromRequest, Route,
-            scopes::{ADD, ANY, CLAIM, EVERYONE, MANAGE},
-        },
+use crate::http::{
+    answer::{self, Failure, Reply, Response},
+    call::{
+        AdmittedRequest, Call, FromRequest, Route,
+        scopes::{ADD, ANY, CLAIM, EVERYONE, MANAGE},
     },
-    queue::Version,
 };
 
 /// The header that names the action.
@@ -137,7 +134,6 @@ async fn open(arrival: AdmittedRequest) -> Result<(SqsCall, RawJsonFields), Fail
     let mut sqs = SqsCall::of(arrival).await?;
     // The fields are slices of the body, which a call keeps while it waits for a leader.
     let body = sqs.call.take_counted_body()?;
-    sqs.call.must_follow(Version::SIXTH.0).await?;
     Ok((sqs, RawJsonFields::of_body(&body)?))
 }
 

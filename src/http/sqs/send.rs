@@ -21,8 +21,7 @@ use crate::{
     node::{Consistency, Unavailable},
     queue::{
         self, AddToExistingQueue, CallEffect, Command, Conditions, Delay, GroupName, JobId,
-        MAX_ATTEMPTS_MAX, NewJob, Outcome, Payload, QueueView, Rejection, ShareName, Version,
-        WorkType,
+        MAX_ATTEMPTS_MAX, NewJob, Outcome, Payload, QueueView, Rejection, ShareName, WorkType,
     },
 };
 
@@ -106,10 +105,6 @@ pub(super) async fn send_batch(sqs: &SqsCall, request: RawJsonFields) -> Result<
         done.map(|done| done.and_then(|(outcome, sent)| sent.after(outcome, &queue))).collect(),
         true,
     ))
-}
-
-fn log_version(sqs: &SqsCall) -> Version {
-    Version(sqs.call.server.handle.log_version().in_force)
 }
 
 /// Makes the SDK retry if a message counted as a duplicate only because this server hadn't seen a purge yet.
@@ -243,10 +238,9 @@ impl Message {
                 group.as_deref().filter(|_| queue.text("DeduplicationScope") == "messageGroup");
             hash(&[queue.notes.get(SINCE).unwrap_or_default(), scope.unwrap_or_default(), once])
         });
-        // Before version 7, names had fewer characters than SQS allows. A FIFO group keeps its hash, and so its order.
+        // Stored FIFO groups have this hash as their name. Under another name, new messages would overtake them.
         let name = group.as_deref().map(|id| {
-            if queue::is_simple_key(id) || !queue.is_fifo() && log_version(sqs) >= Version::SEVENTH
-            {
+            if queue::is_simple_key(id) || !queue.is_fifo() {
                 id.to_owned()
             } else {
                 format!("{:032x}", hash(&[id]))

@@ -18,7 +18,7 @@ use crate::{
         peers::AttemptError,
         request::{EncodedCommands, RequestExecutor},
         shared::Shared,
-        state::{Machine, RESPONSE_BYTES, fitting, response_bytes},
+        state::{RESPONSE_BYTES, fitting, response_bytes},
     },
     queue::{ClaimedJob, Command, CommandReply, Grant, LeaseRef, Outcome, ReleaseWithDetails},
 };
@@ -30,7 +30,6 @@ const GIVE_BACK_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(crate) struct GrantDispatcher {
     lifecycle: Lifecycle,
-    replica: raft::Replica<Machine>,
     requests: Arc<RequestExecutor>,
     waiting: Arc<WaitingClaims>,
 }
@@ -41,8 +40,7 @@ impl GrantDispatcher {
         requests: Arc<RequestExecutor>,
         waiting: Arc<WaitingClaims>,
     ) -> Self {
-        let Shared { lifecycle, replica, .. } = shared.clone();
-        Self { lifecycle, replica, requests, waiting }
+        Self { lifecycle: shared.lifecycle.clone(), requests, waiting }
     }
 
     /// The outcome of a claim's entry. Releases the jobs that don't fit into one response.
@@ -116,10 +114,9 @@ impl GrantDispatcher {
         if holdings.is_empty() {
             return;
         }
-        let (requests, replica) = (Arc::clone(&self.requests), self.replica.clone());
+        let requests = Arc::clone(&self.requests);
         self.lifecycle.spawn(async move {
-            let version = replica.look(|machine| machine.state().version());
-            let release = |holding| ReleaseWithDetails::undelivered(holding, 0).command(version);
+            let release = |holding| ReleaseWithDetails::undelivered(holding, 0).command();
             let releases: Vec<Command> = holdings.into_iter().map(release).collect();
             let deadline = Instant::now() + GIVE_BACK_TIMEOUT;
             for work in EncodedCommands::cut(&releases) {

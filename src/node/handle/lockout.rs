@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
 use super::Handle;
-use crate::node::peers::{InsecureAccess, InsecureCaller, NoResponse, Request, Response};
+use crate::node::peers::{InsecureAccess, InsecureCaller, Request, Response};
 
 /// How long another server may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -16,9 +16,8 @@ pub struct InsecureAccessReport {
     pub nodes: BTreeMap<String, &'static str>,
     /// The clients' machines, by address.
     pub callers: BTreeMap<IpAddr, InsecureCaller>,
-    /// The servers that may have forgotten clients in a restart, each with how far back it knows them, ms. `None` for a server
-    /// of a release that doesn't report this.
-    pub restarted: BTreeMap<String, Option<u64>>,
+    /// The servers that may have forgotten clients in a restart, each with how far back it knows them, ms.
+    pub restarted: BTreeMap<String, u64>,
 }
 
 impl Handle {
@@ -32,27 +31,19 @@ impl Handle {
         let me = self.shared().replica.status().borrow().me.label.clone();
         let mut lockout = InsecureAccessReport::default();
         let own = &self.node().open_callers;
-        lockout.restarted.extend(own.known_for_ms().map(|ms| (me.clone(), Some(ms))));
+        lockout.restarted.extend(own.known_for_ms().map(|ms| (me.clone(), ms)));
         lockout.add(me, Ok(own.open_to()));
         let peers = &self.shared().peers;
         let mut asked =
             peers.ask_each(peers.all(), &Request::CallersSince.encode(), RESPONSE_TIMEOUT);
-        while let Some(Ok((peer, mut response))) = asked.join_next().await {
-            if matches!(response, Ok(Response::Declined)) {
-                response = peers.ask(&peer, Request::Callers.encode(), RESPONSE_TIMEOUT).await;
-            }
+        while let Some(Ok((peer, response))) = asked.join_next().await {
             let label = peer.label.clone();
             let open_to = match response {
                 Ok(Response::CallersSince { open_to, known_for_ms }) => {
-                    lockout.restarted.extend(known_for_ms.map(|ms| (label, Some(ms))));
+                    lockout.restarted.extend(known_for_ms.map(|ms| (label, ms)));
                     Ok(open_to)
                 }
-                Ok(Response::Callers(open_to)) => {
-                    lockout.restarted.insert(label, None);
-                    Ok(open_to)
-                }
-                Ok(_) | Err(NoResponse::Unreadable(_)) => Err("runs an earlier release"),
-                Err(NoResponse::Unreachable | NoResponse::Lost) => Err("doesn't answer"),
+                Ok(_) | Err(_) => Err("doesn't answer"),
             };
             lockout.add(peer.label, open_to);
         }

@@ -17,6 +17,7 @@ use crate::node::{
     request::{ATTEMPT_TIMEOUT, Backoff, RetryState},
     routing::Route,
 };
+use crate::queue::Version;
 
 /// Extra time for a call to the leader: the time that the response needs to travel back.
 const RESPONSE_MARGIN: Duration = Duration::from_millis(500);
@@ -155,5 +156,10 @@ impl Handle {
     /// The version of the log that the cluster follows, and the nodes that a later version waits for.
     pub fn log_version(&self) -> LogUpgradeStatus {
         self.node().upgrade.log_version()
+    }
+
+    /// Whether this node has applied the switch to this version of the log, or to a later one.
+    pub fn has_log_version(&self, version: Version) -> bool {
+        self.node().upgrade.has_reached(version)
     }
 }

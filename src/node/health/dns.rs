@@ -19,8 +19,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long another node's response counts.
 const REPORT_TTL: Duration = Duration::from_secs(5);
-/// The pause before a node that declined is asked again. An earlier release logs a line each time.
-const ASK_AGAIN: Duration = Duration::from_secs(30);
 /// A look-up that takes this long is slow, ms.
 const SLOW_MS: u64 = 500;
 /// The problem begins and ends after this many checks in a row. Names are looked up every five seconds, so a single
@@ -103,18 +101,15 @@ fn bad_lookup(peers: Vec<(Option<LookupStatus>, bool)>) -> Option<LookupStatus> 
 /// node without DNS may be unable to call them.
 pub(super) async fn watch(health: Arc<HealthMonitor>, me: Peer, cache: AddressCache) {
     let (monitor, request) = (health.dns(), Request::Dns.encode());
-    let mut declined = BTreeMap::<PeerId, Instant>::new();
     loop {
         sleep(CHECK_INTERVAL).await;
-        let mut peers = health.peers.all();
+        let peers = health.peers.all();
         let responds = |peer: &Peer| health.of(peer.id).is_some_and(|it| !it.is_silent());
         let lookups = peers.iter().map(|peer| (cache.status(&peer.address), responds(peer)));
         monitor.check(bad_lookup(lookups.collect()));
         if peers.iter().chain([&me]).all(|peer| peer.address.parse::<SocketAddr>().is_ok()) {
             continue;
         }
-        declined.retain(|_, at| at.elapsed() < ASK_AGAIN);
-        peers.retain(|peer| !declined.contains_key(&peer.id));
         let mut asked = health.peers.ask_each(peers, &request, RESPONSE_TIMEOUT);
         while let Some(Ok((peer, response))) = asked.join_next().await {
             match response {
@@ -124,10 +119,7 @@ pub(super) async fn watch(health: Arc<HealthMonitor>, me: Peer, cache: AddressCa
                 Ok(Response::Dns(None)) => {
                     monitor.lock().others.remove(&peer.id);
                 }
-                Ok(_) => {
-                    declined.insert(peer.id, Instant::now());
-                }
-                Err(_) => {}
+                Ok(_) | Err(_) => {}
             }
         }
     }

@@ -22,12 +22,9 @@ use tokio::{
 };
 
 use super::{HealthMonitor, Pressure};
-use crate::{
-    node::{
-        peers::{LowMemory, MemorySeverity},
-        state::Machine,
-    },
-    queue::Version,
+use crate::node::{
+    peers::{LowMemory, MemorySeverity},
+    state::Machine,
 };
 
 /// How often to check the memory, and after how many bytes of new jobs to check it at once.
@@ -272,16 +269,6 @@ impl LowMemory {
             MemorySeverity::Severe => Pressure::NoResults,
         }
     }
-
-    /// The report that all peers can read at this version of the log.
-    fn for_peers(self, version: Version) -> Self {
-        let is_new = matches!(self.degree, MemorySeverity::Halfway | MemorySeverity::ThreeQuarters);
-        if is_new && version < Version::EIGHTH {
-            Self { degree: MemorySeverity::Short, ..self }
-        } else {
-            self
-        }
-    }
 }
 
 /// The most memory that counts beside that of jobs, so that without jobs there is always headroom. A busy server does use it,
@@ -358,9 +345,8 @@ pub(super) async fn watch(health: Arc<HealthMonitor>, replica: Replica<Machine>)
             read_aside(&health, MemoryMonitor::read_limit).await;
             limit_read_at = Some(Instant::now());
         }
-        let (weight, reserved_bytes, version) = replica.look(|it| {
-            (it.state().weight(), it.state().reserved_weight(), Version(it.state().version()))
-        });
+        let (weight, reserved_bytes) =
+            replica.look(|it| (it.state().weight(), it.state().reserved_weight()));
         match read_aside(&health, move |memory| memory.look(weight, reserved_bytes)).await {
             Ok(()) => was_readable = true,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -374,7 +360,7 @@ pub(super) async fn watch(health: Arc<HealthMonitor>, replica: Replica<Machine>)
             }
             Err(_) => {}
         }
-        let lack = memory.need().map(|lack| lack.for_peers(version));
+        let lack = memory.need();
         let degree = |lack: Option<LowMemory>| lack.map(LowMemory::pressure);
         let is_short = |lack: Option<LowMemory>| degree(lack) >= Some(Pressure::NoAdds);
         match lack {
@@ -457,16 +443,6 @@ mod tests {
         );
         let set = |max_mb: u64| degree(&memory(690, 4000, Some(max_mb * MB)), 5000);
         assert_eq!([600, 500, 700].map(set), [Some(Halfway), Some(Severe), Some(Nearly)]);
-    }
-
-    #[test]
-    fn older_peers_get_only_the_degrees_that_they_know() {
-        for (process_mb, older) in [(780, Short), (820, Short), (850, Severe)] {
-            let memory = memory(process_mb, 4000, None);
-            let own = degree(&memory, 5000).unwrap();
-            let sent = |version| memory.need().unwrap().for_peers(version).degree;
-            assert_eq!([Version::SEVENTH, Version::EIGHTH].map(sent), [older, own]);
-        }
     }
 
     #[test]

@@ -7,9 +7,7 @@ use std::{
     time::Duration,
 };
 
-use raft::{
-    Divergence, LagReason, LogIndex, Peer, PeerId, Replica, SnapshotTransfer, StateMachine as _,
-};
+use raft::{Divergence, LagReason, LogIndex, Peer, PeerId, Replica, SnapshotTransfer};
 use tokio::time::{Instant, sleep};
 
 use super::{HealthMonitor, stall::StallDetector};
@@ -24,8 +22,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a node's response counts.
 const REPORT_TTL: Duration = Duration::from_secs(4);
-/// The pause before a node that declined is asked again. An earlier release logs a line each time.
-const ASK_AGAIN: Duration = Duration::from_secs(10);
 
 /// Knows the condition of this replica and of the others.
 #[derive(Debug)]
@@ -40,8 +36,8 @@ struct MonitorState {
     stall: Option<Stage>,
     /// The applied index at the last comparison. The others have applied it by the next.
     applied: LogIndex,
-    /// The last response of each node and its time; `None` if the node declined.
-    reports: BTreeMap<PeerId, (Instant, Option<ReplicaCondition>)>,
+    /// The last response of each node and its time.
+    reports: BTreeMap<PeerId, (Instant, ReplicaCondition)>,
 }
 
 impl ReplicaMonitor {
@@ -106,10 +102,7 @@ impl ReplicaMonitor {
 
     /// Asks all other nodes now, and compares their data with this node's.
     pub(crate) async fn compare(&self) {
-        self.compare_with(self.peers.all()).await;
-    }
-
-    async fn compare_with(&self, peers: Vec<Peer>) {
+        self.lock().reports.retain(|_, (at, _)| at.elapsed() < REPORT_TTL);
         let applied = self.replica.status_now().applied_index;
         let before = std::mem::replace(&mut self.lock().applied, applied);
         let index = if applied.abs_diff(before) < raft::HASHES_MAX / 2 && before > 0 {
@@ -118,32 +111,19 @@ impl ReplicaMonitor {
             applied
         };
         let request = Request::Condition { index }.encode();
-        let mut asked = self.peers.ask_each(peers, &request, RESPONSE_TIMEOUT);
+        let mut asked = self.peers.ask_each(self.peers.all(), &request, RESPONSE_TIMEOUT);
         let mut summaries = Vec::new();
         while let Some(Ok((peer, response))) = asked.join_next().await {
-            let condition = match response {
-                Ok(Response::Condition(condition)) => Some(condition),
-                Ok(_) => None,
-                Err(_) => continue,
-            };
-            summaries.extend(condition.as_ref().map(|it| (peer.id, it.summary.clone())));
+            let Ok(Response::Condition(condition)) = response else { continue };
+            summaries.push((peer.id, condition.summary.clone()));
             self.lock().reports.insert(peer.id, (Instant::now(), condition));
         }
         self.replica.compare(summaries).await;
     }
 
     fn of(&self, peer: PeerId) -> Option<ReplicaCondition> {
-        self.lock().reports.get(&peer).filter(|(at, _)| at.elapsed() < REPORT_TTL)?.1.clone()
-    }
-
-    /// The other nodes, except those that may run an earlier release.
-    fn peers_to_ask(&self) -> Vec<Peer> {
-        let mut peers = self.peers.all();
-        let all_know = self.replica.look(Machine::version) >= Machine::HISTORY_SINCE;
-        let reports = &mut self.lock().reports;
-        reports.retain(|_, (at, _)| at.elapsed() < ASK_AGAIN);
-        peers.retain(|peer| all_know || reports.get(&peer.id).is_none_or(|it| it.1.is_some()));
-        peers
+        let (at, condition) = self.lock().reports.get(&peer).cloned()?;
+        (at.elapsed() < REPORT_TTL).then_some(condition)
     }
 
     fn lock(&self) -> MutexGuard<'_, MonitorState> {
@@ -158,7 +138,7 @@ pub(super) async fn watch(health: Arc<HealthMonitor>) {
     let names = |peers: &[Peer]| peers.iter().map(|it| &*it.label).collect::<Vec<_>>().join(",");
     loop {
         sleep(CHECK_INTERVAL).await;
-        monitor.compare_with(monitor.peers_to_ask()).await;
+        monitor.compare().await;
         let before = std::mem::replace(&mut divergence, monitor.replica.divergence());
         if divergence.differing.is_empty() && divergence != before {
             tracing::info!("the servers no longer have different data");

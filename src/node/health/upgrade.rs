@@ -1,24 +1,26 @@
-//! Finds out when the cluster can switch to a later version of the log: once every voter and learner knows it.
+//! Finds out when the cluster can switch to a later version of the log.
 //!
 //! ```text
 //!   each node ── the newest version of its build, and `hold_upgrade` ──▶ every other node, once per second
 //!   the leader: all nodes know a later version, none holds it back ──▶ Command::Switch, one entry
 //! ```
-//! Builds from before this request decline it, which means that they only know version 1. For a node that is down,
-//! its last response counts. If it was restarted with an older build meanwhile, the other nodes refuse it with that
-//! reason, and nothing breaks.
+//! For a node that is down, its last response counts. If it was restarted with an older build meanwhile, the other nodes
+//! refuse it with that reason, and nothing breaks.
+//!
+//! Below [`Version::OLDEST_SERVED`], the cluster accepts no commands. The switch to that version doesn't wait for nodes that
+//! have never responded, as long as a majority of the voters has. Otherwise one dead voter would keep the cluster down.
 
 use std::{
     collections::BTreeMap,
     sync::{
         Arc, Mutex, MutexGuard,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU32, Ordering},
     },
     time::Duration,
 };
 
 use raft::{Peer, PeerId, Replica};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use crate::{
     node::{
@@ -26,14 +28,13 @@ use crate::{
         shared::Shared,
         state::Machine,
     },
-    queue,
+    queue::{self, Version},
 };
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
-/// The pause before a node that declined is asked again. It is asked sooner if it sends its own readiness. The pause
-/// is long because that node logs a line for each request.
-const REPORT_RETRY_INTERVAL: Duration = Duration::from_mins(1);
+/// Stands for a node that declines the request: it is still opening, or knows only the first version.
+const DECLINED: UpgradeReadiness = UpgradeReadiness { newest: 1, is_held: false };
 
 /// The version of the log that the cluster uses, as a node sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,27 +48,22 @@ pub struct LogUpgradeStatus {
     pub waits_for: Option<String>,
 }
 
-/// The last response of a peer.
-#[derive(Debug, Clone, Copy)]
-struct PeerReadiness {
-    readiness: UpgradeReadiness,
-    /// The time at which the peer declined the request; `None` if it responded.
-    declined_at: Option<Instant>,
-}
-
 /// Knows which versions of the log the nodes support.
 #[derive(Debug)]
 pub(crate) struct UpgradeTracker {
     replica: Replica<Machine>,
     peers: PeerClient,
     builds: PeerVersions,
+    /// A version that the state has reached. Reading the state may have to wait for an entry.
+    reached: AtomicU32,
 }
 
 impl UpgradeTracker {
     /// The upgrade of a node that holds the cluster at its version while `is_held` is set.
     pub(crate) fn new(shared: &Shared, is_held: Arc<AtomicBool>) -> Self {
         let Shared { replica, peers, .. } = shared.clone();
-        Self { replica, peers, builds: PeerVersions { is_held, said: Mutex::default() } }
+        let builds = PeerVersions { is_held, said: Mutex::default() };
+        Self { replica, peers, builds, reached: AtomicU32::new(0) }
     }
 
     /// The current version, and the reason why the next one waits.
@@ -84,7 +80,7 @@ impl UpgradeTracker {
         peer: PeerId,
         readiness: UpgradeReadiness,
     ) -> UpgradeReadiness {
-        self.builds.hear(peer, Some(readiness));
+        self.builds.hear(peer, readiness);
         self.builds.readiness()
     }
 
@@ -103,6 +99,16 @@ impl UpgradeTracker {
         self.replica.look(raft::StateMachine::version)
     }
 
+    /// Whether the state uses this version or a later one.
+    pub(crate) fn has_reached(&self, version: Version) -> bool {
+        if self.reached.load(Ordering::Relaxed) >= version.0 {
+            return true;
+        }
+        let in_force = self.in_force();
+        self.reached.fetch_max(in_force, Ordering::Relaxed);
+        in_force >= version.0
+    }
+
     /// The version to switch to; `None` if there is no later version, or if a replica isn't known to support it.
     pub(crate) fn next(&self) -> Option<u32> {
         let in_force = self.in_force();
@@ -114,19 +120,18 @@ impl UpgradeTracker {
         if !self.replica.divergence().differing.is_empty() {
             return Err("the servers to have the same data".to_owned());
         }
-        self.builds.next(in_force, &self.peers.all())
+        let (_, voters) = self.peers.me_and_voters();
+        self.builds.next(in_force, &self.peers.all(), &voters)
     }
 
     /// Sends this node's readiness to the others, and records their responses.
     pub(crate) async fn report_readiness(&self) {
-        let mut others = self.peers.all();
-        others.retain(|peer| self.builds.is_report_due(peer.id));
         let request = Request::Readiness(self.builds.readiness()).encode();
-        let mut told = self.peers.ask_each(others, &request, RESPONSE_TIMEOUT);
+        let mut told = self.peers.ask_each(self.peers.all(), &request, RESPONSE_TIMEOUT);
         while let Some(Ok((peer, response))) = told.join_next().await {
             match response {
-                Ok(Response::Readiness(readiness)) => self.builds.hear(peer.id, Some(readiness)),
-                Ok(_) | Err(NoResponse::Unreadable(_)) => self.builds.hear(peer.id, None),
+                Ok(Response::Readiness(readiness)) => self.builds.hear(peer.id, readiness),
+                Ok(_) | Err(NoResponse::Unreadable(_)) => self.builds.hear(peer.id, DECLINED),
                 // The peer is down.
                 Err(NoResponse::Unreachable | NoResponse::Lost) => {}
             }
@@ -138,7 +143,7 @@ impl UpgradeTracker {
 #[derive(Debug, Default)]
 struct PeerVersions {
     is_held: Arc<AtomicBool>,
-    said: Mutex<BTreeMap<PeerId, PeerReadiness>>,
+    said: Mutex<BTreeMap<PeerId, UpgradeReadiness>>,
 }
 
 impl PeerVersions {
@@ -147,34 +152,29 @@ impl PeerVersions {
         UpgradeReadiness { newest: queue::VERSION, is_held: self.is_held.load(Ordering::Relaxed) }
     }
 
-    /// Records a peer's readiness; `None` if it declined.
-    fn hear(&self, peer: PeerId, readiness: Option<UpgradeReadiness>) {
-        let said = PeerReadiness {
-            readiness: readiness.unwrap_or(UpgradeReadiness { newest: 1, is_held: false }),
-            declined_at: readiness.is_none().then(Instant::now),
-        };
-        self.lock().insert(peer, said);
+    fn hear(&self, peer: PeerId, readiness: UpgradeReadiness) {
+        self.lock().insert(peer, readiness);
     }
 
-    fn is_report_due(&self, peer: PeerId) -> bool {
-        let declined_at = self.lock().get(&peer).and_then(|said| said.declined_at);
-        declined_at.is_none_or(|at| at.elapsed() >= REPORT_RETRY_INTERVAL)
-    }
-
-    /// The version to switch to from `in_force`, or the reason why the switch has to wait.
-    fn next(&self, in_force: u32, others: &[Peer]) -> Result<u32, String> {
+    /// The version to switch to from `in_force`, or the reason why the switch has to wait. `others` are the other voters and
+    /// learners, and `voters` may include this node.
+    fn next(&self, in_force: u32, others: &[Peer], voters: &[Peer]) -> Result<u32, String> {
         let mine = self.readiness();
         if mine.is_held {
             return Err("this node, where `hold_upgrade` is set".to_owned());
         }
+
+        let least_useful = (in_force + 1).max(Version::OLDEST_SERVED.0);
         let said = self.lock();
         let mut next = mine.newest;
+        let mut unknown = Vec::new();
         for peer in others {
             let label = &peer.label;
-            let Some(PeerReadiness { readiness, .. }) = said.get(&peer.id) else {
-                return Err(format!("{label}, whose release is still unknown"));
+            let Some(readiness) = said.get(&peer.id) else {
+                unknown.push(peer);
+                continue;
             };
-            if readiness.newest <= in_force {
+            if readiness.newest < least_useful {
                 return Err(format!("{label}, which runs an earlier release"));
             }
             if readiness.is_held {
@@ -182,10 +182,16 @@ impl PeerVersions {
             }
             next = next.min(readiness.newest);
         }
-        Ok(next)
+
+        let Some(Peer { label, .. }) = unknown.first() else { return Ok(next) };
+        let known_voters = voters.iter().filter(|voter| !unknown.contains(voter)).count();
+        if in_force < Version::OLDEST_SERVED.0 && 2 * known_voters > voters.len() {
+            return Ok(Version::OLDEST_SERVED.0);
+        }
+        Err(format!("{label}, whose release is still unknown"))
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<PeerId, PeerReadiness>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<PeerId, UpgradeReadiness>> {
         self.said.lock().expect("nothing panics while the builds are locked")
     }
 }
@@ -202,40 +208,63 @@ mod tests {
         UpgradeReadiness { newest: queue::VERSION, is_held: false }
     }
 
+    /// The version that node 1 switches to in a cluster of this many voters.
+    fn next(builds: &PeerVersions, in_force: u32, voters: PeerId) -> Result<u32, String> {
+        let voters: Vec<_> = (1..=voters).map(peer).collect();
+        builds.next(in_force, &voters[1..], &voters)
+    }
+
     #[test]
-    fn the_switch_waits_for_every_replica_and_says_for_which() {
+    fn a_served_version_waits_for_every_replica() {
         let builds = PeerVersions::default();
-        let peers = [peer(2), peer(3)];
-        let next = || builds.next(1, &peers);
-        builds.hear(2, Some(ready()));
-        assert_eq!(next().unwrap_err(), "n3, whose release is still unknown");
-        builds.hear(3, None);
-        assert_eq!(next().unwrap_err(), "n3, which runs an earlier release");
-        builds.hear(3, Some(UpgradeReadiness { is_held: true, ..ready() }));
-        assert_eq!(next().unwrap_err(), "n3, where `hold_upgrade` is set");
-        builds.hear(3, Some(ready()));
-        assert_eq!(next(), Ok(queue::VERSION));
+        let served = Version::OLDEST_SERVED.0;
+        builds.hear(2, UpgradeReadiness { newest: served + 1, ..ready() });
+        assert_eq!(next(&builds, served, 3).unwrap_err(), "n3, whose release is still unknown");
+        builds.hear(3, UpgradeReadiness { newest: served, ..ready() });
+        assert_eq!(next(&builds, served, 3).unwrap_err(), "n3, which runs an earlier release");
+    }
+
+    #[test]
+    fn an_unserved_version_waits_only_for_a_majority() {
+        let builds = PeerVersions::default();
+        builds.hear(2, ready());
+        assert_eq!(next(&builds, 1, 3), Ok(Version::OLDEST_SERVED.0));
+        assert_eq!(next(&builds, 1, 4).unwrap_err(), "n3, whose release is still unknown");
+    }
+
+    #[test]
+    fn learners_are_no_part_of_the_majority() {
+        let builds = PeerVersions::default();
+        builds.hear(4, ready());
+        let voters = [1, 2, 3].map(peer);
+        assert!(builds.next(1, &[2, 3, 4].map(peer), &voters).is_err());
+    }
+
+    #[test]
+    fn an_earlier_release_outweighs_a_majority() {
+        let builds = PeerVersions::default();
+        builds.hear(2, ready());
+        for readiness in [DECLINED, UpgradeReadiness { newest: 8, ..ready() }] {
+            builds.hear(3, readiness);
+            assert_eq!(next(&builds, 7, 3).unwrap_err(), "n3, which runs an earlier release");
+        }
+    }
+
+    #[test]
+    fn one_server_can_hold_the_switch() {
+        let builds = PeerVersions::default();
+        builds.hear(2, ready());
+        builds.hear(3, UpgradeReadiness { is_held: true, ..ready() });
+        assert_eq!(next(&builds, 1, 3).unwrap_err(), "n3, where `hold_upgrade` is set");
+        builds.hear(3, ready());
         builds.is_held.store(true, Ordering::Relaxed);
-        assert_eq!(next().unwrap_err(), "this node, where `hold_upgrade` is set");
+        assert_eq!(next(&builds, 1, 3).unwrap_err(), "this node, where `hold_upgrade` is set");
     }
 
     #[test]
     fn all_switch_to_the_newest_that_each_knows() {
         let builds = PeerVersions::default();
-        builds.hear(2, Some(UpgradeReadiness { newest: queue::VERSION + 1, ..ready() }));
-        assert_eq!(builds.next(1, &[peer(2)]), Ok(queue::VERSION));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_node_that_declined_is_told_again_after_a_minute() {
-        let builds = PeerVersions::default();
-        assert!(builds.is_report_due(2));
-        builds.hear(2, None);
-        assert!(!builds.is_report_due(2));
-        tokio::time::advance(REPORT_RETRY_INTERVAL).await;
-        assert!(builds.is_report_due(2));
-        builds.hear(2, None);
-        builds.hear(2, Some(ready()));
-        assert!(builds.is_report_due(2));
+        builds.hear(2, UpgradeReadiness { newest: queue::VERSION + 1, ..ready() });
+        assert_eq!(next(&builds, 1, 2), Ok(queue::VERSION));
     }
 }

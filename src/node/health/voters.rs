@@ -14,7 +14,6 @@ use std::{
 use raft::{Peer, PeerId};
 use tokio::{
     sync::{Notify, watch},
-    task::JoinSet,
     time::{Instant, sleep, timeout_at},
 };
 
@@ -39,8 +38,6 @@ use crate::node::{
 /// How often to ask the other voters, and how long each may take to respond.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
-/// The time after which a node that didn't know the question is asked again. It may have been upgraded, or was still opening.
-const ASK_AGAIN: Duration = Duration::from_secs(3);
 
 /// A voter that hasn't responded for this long is reported as a problem.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
@@ -59,8 +56,6 @@ pub(crate) struct VoterHealthRecord {
     pub(crate) room: VoterDiskAndMemory,
     /// The time of that report.
     reported_at: Instant,
-    /// The time at which the voter said that it doesn't know [`Request::Room`]. Its build is older, and is asked for less.
-    declined_at: Option<Instant>,
     /// How far the voter's wall clock is ahead of this node's, ms.
     pub(crate) clock_ms: Option<i64>,
 }
@@ -72,7 +67,6 @@ impl VoterHealthRecord {
             said: None,
             room: VoterDiskAndMemory::default(),
             reported_at: now,
-            declined_at: None,
             clock_ms: None,
         }
     }
@@ -98,36 +92,14 @@ impl VoterHealthRecord {
         if is_recent { self.room } else { VoterDiskAndMemory::default() }
     }
 
-    fn question(&self) -> Request {
-        let is_older = self.declined_at.is_some_and(|at| at.elapsed() < ASK_AGAIN);
-        if is_older { Request::Health } else { Request::Room }
-    }
-
-    /// Notes a response. An older build says only how much is free, so its own files are taken to be those of `state`.
-    fn hear(&mut self, response: Option<&Response>, state: DiskFootprint, now: Instant) {
+    /// Notes a response. A node that is still opening has no report.
+    fn hear(&mut self, response: Option<&Response>, now: Instant) {
         self.last_contact_at = now;
+        self.reported_at = now;
         (self.said, self.room) = match response {
             Some(Response::Room(health, room)) => (Some(*health), *room),
-            Some(Response::Health(health)) => {
-                let disk = health.free_bytes.map(|free_bytes| VoterDiskSpace {
-                    free_bytes,
-                    total_bytes: free_bytes + state.snapshot_bytes + state.payload_bytes,
-                    reserve_bytes: health.wanted_bytes,
-                    ..VoterDiskSpace::default()
-                });
-                (Some(*health), VoterDiskAndMemory { disk, is_memory_spent: false })
-            }
-            _ if self.question() == Request::Room => {
-                self.declined_at = Some(now);
-                return;
-            }
-            // A node that is still opening declines everything, so it may know the first question after all.
-            _ => {
-                self.declined_at = None;
-                (None, VoterDiskAndMemory::default())
-            }
+            _ => (None, VoterDiskAndMemory::default()),
         };
-        self.reported_at = now;
     }
 }
 
@@ -380,24 +352,20 @@ impl HealthMonitor {
     /// Asks every other voter about its health.
     pub(crate) async fn ask_voters(&self) {
         let (others, now) = (self.peers.voters(), Instant::now());
-        let mut asked = JoinSet::new();
         {
             let mut known = self.lock();
             known.retain(|id, _| others.iter().any(|peer| peer.id == *id));
-            for peer in others {
-                let question =
-                    known.entry(peer.id).or_insert_with(|| VoterHealthRecord::new(now)).question();
-                let peers = self.peers.clone();
-                asked.spawn(async move {
-                    (peer.id, peers.ask(&peer, question.encode(), RESPONSE_TIMEOUT).await)
-                });
+            for peer in &others {
+                known.entry(peer.id).or_insert_with(|| VoterHealthRecord::new(now));
             }
         }
-        while let Some(Ok((id, response))) = asked.join_next().await {
+
+        let mut asked = self.peers.ask_each(others, &Request::Room.encode(), RESPONSE_TIMEOUT);
+        while let Some(Ok((peer, response))) = asked.join_next().await {
             if !matches!(response, Err(NoResponse::Unreachable | NoResponse::Lost))
-                && let Some(known) = self.lock().get_mut(&id)
+                && let Some(known) = self.lock().get_mut(&peer.id)
             {
-                known.hear(response.ok().as_ref(), self.footprint(), Instant::now());
+                known.hear(response.ok().as_ref(), Instant::now());
             }
         }
         self.update_budget();
@@ -508,35 +476,9 @@ mod tests {
         let mut known = VoterHealthRecord::new(now);
         let full =
             VoterDiskAndMemory { disk: Some(VoterDiskSpace::default()), is_memory_spent: true };
-        known.hear(
-            Some(&Response::Room(VoterDiskAndClock::default(), full)),
-            DiskFootprint::default(),
-            now,
-        );
+        known.hear(Some(&Response::Room(VoterDiskAndClock::default(), full)), now);
         known.last_contact_at = now + SILENCE_MAX;
         assert_eq!(known.recent_space(now + CHECK_INTERVAL), full);
         assert_eq!(known.recent_space(now + SILENCE_MAX), VoterDiskAndMemory::default());
-    }
-
-    #[test]
-    fn an_older_build_is_asked_what_it_knows() {
-        let (mut known, now) = (VoterHealthRecord::new(Instant::now()), Instant::now());
-        let state = DiskFootprint {
-            reserved_bytes: 0,
-            drained_bytes: 0,
-            snapshot_bytes: 1,
-            payload_bytes: 20,
-        };
-        assert_eq!(known.question(), Request::Room);
-        known.hear(Some(&Response::Declined), state, now);
-        assert_eq!(known.question(), Request::Health);
-        let health = VoterDiskAndClock { free_bytes: Some(300), ..VoterDiskAndClock::default() };
-        known.hear(Some(&Response::Health(health)), state, now);
-        assert_eq!(
-            (known.question(), known.room.disk.unwrap().total_bytes),
-            (Request::Health, 321)
-        );
-        known.hear(Some(&Response::Declined), state, now);
-        assert_eq!((known.question(), known.room.disk), (Request::Room, None));
     }
 }

@@ -6,8 +6,8 @@
 //! ```
 //!
 //! A check starts at the first suspicion, so it ends about when gossip has its verdict. Every voter checks for itself, and
-//! objects meanwhile. That also stops a leader of release 0.5, which only counts the votes. And every voter remembers a
-//! worker that called after the verdict, so that worker keeps its jobs if its own server fails later.
+//! objects meanwhile. And every voter remembers a worker that called after the verdict, so that worker keeps its jobs if
+//! its own server fails later.
 
 use std::{sync::Arc, time::Duration};
 

@@ -530,12 +530,7 @@ impl SuspectWorkers {
         let mut asked = peers.ask_each(peers.all(), &request, ASK_TIMEOUT);
         let (mut answered, mut all) =
             (usize::from(votes(status.me.id)), self.hearing_of(workers).await);
-        while let Some(Ok((peer, mut response))) = asked.join_next().await {
-            if response == Ok(Response::Declined) {
-                // It runs release 0.6 or older.
-                let request = Request::HearingOf { workers: workers.to_vec() }.encode();
-                response = peers.ask(&peer, request, ASK_TIMEOUT).await;
-            }
+        while let Some(Ok((peer, response))) = asked.join_next().await {
             all.is_unsure |= match response {
                 Ok(Response::BusyHearing(_)) => {
                     self.peer_health.note_busy();
@@ -634,12 +629,7 @@ fn ends_of(state: &State, held: &[JobView], until: Rev) -> Vec<Command> {
             sessions.insert(session);
         } else {
             let error = Some(WORKER_GONE.into());
-            let retry = if state.version() >= queue::Version::SEVENTH.0 {
-                Retry::WorkerGone
-            } else {
-                Retry::After(0)
-            };
-            commands.push(Command::Fail(Fail { holding, error, retry }));
+            commands.push(Command::Fail(Fail { holding, error, retry: Retry::WorkerGone }));
         }
     }
     let down = |(worker, session)| Command::WorkerDown(WorkerDown { worker, session });

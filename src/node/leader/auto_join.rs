@@ -7,16 +7,12 @@ use std::{
 };
 
 use raft::{
-    ChangeError, ChangeOutcome, ChangeState, JoinRequest, JoinResponse, Peer, PeerId,
-    StateMachine as _, VoterChange,
+    ChangeError, ChangeOutcome, ChangeState, JoinRequest, JoinResponse, Peer, PeerId, VoterChange,
 };
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
-    node::{
-        health::HealthMonitor, request::RequestExecutor, routing::Routing, shared::Shared,
-        state::Machine,
-    },
+    node::{health::HealthMonitor, request::RequestExecutor, routing::Routing, shared::Shared},
     queue::{Action, AuditRecord, Command, Operation, RequestId, WallMs},
 };
 
@@ -123,9 +119,7 @@ async fn audit(
     };
     let request_id = RequestId::parse(&format!("auto_join:{:x}", peer.id)).expect("it is a name");
     let command = Command::Operate(Operation { request_id, action: Action::Audit(vec![record]) });
-    if shared.replica.look(Machine::version) >= command.since()
-        && let Err(error) = requests.submit(&[command], Instant::now() + AUDIT_TIMEOUT).await
-    {
+    if let Err(error) = requests.submit(&[command], Instant::now() + AUDIT_TIMEOUT).await {
         tracing::warn!(?error, "a change of the voters may be only in this log, not in the audit");
     }
 }

@@ -157,9 +157,6 @@ impl FinishedJobEvictor {
 
     /// Returns `None` if the command wasn't applied. The next check proposes it again.
     async fn propose(&self, command: &Command) -> Option<CommandReply> {
-        if self.replica.look(|machine| machine.state().version()) < command.since() {
-            return None;
-        }
         let proposed =
             self.requests.propose(EncodedCommands::one(command), Instant::now() + TIMEOUT);
         proposed.await.ok()?.pop()?.result.ok()

@@ -1,11 +1,11 @@
 //! What a new leader does before it accepts requests: it applies every entry of earlier terms, continues the replicated
 //! clock from there (guarantees, rule 4), and writes the first entries of its term.
 //!
-//! The first entries are the switch to a later version of the log, if every replica knows one, and the time that was
-//! lost before the term. The queue makes up for lost time by moving the clock of everything that is due at a certain
-//! time. Commands of this term come after these entries, so that nothing in them comes due early.
+//! The first entry has the time that was lost before the term. The queue makes up for it by moving the clock of everything
+//! that is due at a certain time. Commands of this term come after it, so that nothing in them comes due early.
 //!
-//! The very first entry of a cluster whose founders have the cluster key closes the cluster.
+//! A new cluster begins with the switch to its version of the log, and is closed in the same entry if its founders have the
+//! cluster key. If a log is older than [`Version::OLDEST_SERVED`], the term starts only with its switch.
 
 use std::{fmt, future::poll_fn, sync::Arc, task::Poll, time::Duration};
 
@@ -81,16 +81,59 @@ impl TermStart {
     /// Starts a term as the leader. Requests may come afterwards. The first entries may not be committed yet, but they come
     /// before everything that is proposed later.
     pub(in crate::node) async fn take(&self, term: u64) {
-        let last = loop {
-            if let Some(last) = self.last_stamp().await {
-                break last;
+        let last_stamp = loop {
+            if let Some(stamp) = self.last_stamp().await {
+                break stamp;
             }
             sleep(PAUSE).await;
         };
+        let is_new = last_stamp == Stamp::default();
         // A restarted node has only just applied its log, so it can't tell how long the queue was idle.
-        let idle_ms = || self.replica.look(Machine::idle_ms);
-        self.clock().begin(term, last, self.routing.has_caught_up().then(idle_ms));
-        self.write_first_entries(term, last == Stamp::default()).await;
+        let knows_idle_time = self.routing.has_caught_up();
+        // The clock begins afterwards, because no worker can renew its lease meanwhile.
+        let switch = if is_new { None } else { self.wait_until_servable(term).await };
+
+        let idle_ms = knows_idle_time.then(|| self.replica.look(Machine::idle_ms));
+        self.clock().begin(term, last_stamp, idle_ms);
+        if is_new {
+            self.found(term).await;
+        }
+
+        let Some(lost) = self.clock().lost(term) else { return };
+        let lost_ms = self.measure(lost).await;
+        let take_over = lost_ms.map(|lost_ms| Command::TakeOver(BeginTerm { term, lost_ms }));
+        if let Some(version) = switch {
+            // In one entry, because requests may already be waiting for the switch.
+            let commands: Vec<_> =
+                [Command::Switch(version)].into_iter().chain(take_over).collect();
+            self.commit(term, &commands).await;
+        } else if let Some(take_over) = take_over {
+            self.append(term, &[take_over]).await;
+        }
+    }
+
+    /// Waits until a log that is too old can switch, and returns the version; `None` if the log needs no switch. Reads,
+    /// backups and changes of the voters work meanwhile.
+    async fn wait_until_servable(&self, term: u64) -> Option<Version> {
+        while !self.upgrade.has_reached(Version::OLDEST_SERVED) {
+            // Without asking, the switch could stop a follower that runs an earlier release.
+            self.upgrade.report_readiness().await;
+            if let Some(next) = self.next_version().await {
+                tracing::info!(to = next, "the log has an old version: switching");
+                return Some(Version(next));
+            }
+            self.routing.open(term);
+            sleep(SWITCH_EVERY).await;
+        }
+        None
+    }
+
+    /// Writes the first entry of a new cluster. `hold_upgrade` keeps it at the oldest version that is served.
+    pub(in crate::node) async fn found(&self, term: u64) {
+        let version = self.upgrade.next().map_or(Version::OLDEST_SERVED, Version);
+        let mut commands = vec![Command::Switch(version)];
+        commands.extend(self.founds_closed.then(close));
+        self.commit(term, &commands).await;
     }
 
     /// Switches to a later version of the log when every replica knows it, until the future is dropped.
@@ -136,34 +179,9 @@ impl TermStart {
         }))
     }
 
-    /// `is_new` says whether the cluster has no entry yet.
-    async fn write_first_entries(&self, term: u64, is_new: bool) {
-        let Some(lost) = self.clock().lost(term) else { return };
-        let mut version = self.upgrade.in_force();
-        if version < queue::VERSION && matches!(lost, TimeBetweenTerms::ByWall(_)) {
-            // This node was restarted, and may not have heard from any other node yet.
-            self.upgrade.report_readiness().await;
-        }
-        if is_new && self.founds_closed {
-            version = founding_version(self.upgrade.next());
-            self.found_closed(term, version).await;
-        } else if let Some(next) =
-            if is_new { self.upgrade.next() } else { self.next_version().await }
-        {
-            version = next;
-            self.append(term, &[Command::Switch(Version(next))]).await;
-        }
-        let Some(lost_ms) = self.measure(lost).await else { return };
-        let take_over = Command::TakeOver(BeginTerm { term, lost_ms });
-        if version >= take_over.since() {
-            self.append(term, &[take_over]).await;
-        }
-    }
-
-    /// Closes a new cluster. Raft may refuse an entry while the quorum is slow, and any other first entry would leave the
-    /// cluster open. So this tries until the entry is applied, or the term is over.
-    async fn found_closed(&self, term: u64, version: u32) {
-        let commands = [Command::Switch(Version(version)), close()];
+    /// Writes an entry that must come before all others. Raft may refuse it while the quorum is slow, so this tries until it
+    /// is applied, or the term is over.
+    async fn commit(&self, term: u64, commands: &[Command]) {
         let commands: Vec<_> = commands.iter().map(codec::encode_command).collect();
         while let Some(stamp) = self.clock().stamp(term) {
             let proposed = self.log.write(codec::encode_entry(stamp, commands.iter()));
@@ -203,25 +221,7 @@ impl TermStart {
     }
 }
 
-/// The version of a new closed cluster, given the one that all founders are known to support. They have the cluster key, and
-/// every build that can use it knows the version that can close a cluster.
-fn founding_version(agreed: Option<u32>) -> u32 {
-    agreed.unwrap_or_default().max(close().since())
-}
-
 fn close() -> Command {
     let request_id = RequestId::parse("founded-closed").expect("it is a name");
     Command::Operate(Operation { request_id, action: Action::CloseCluster { is_closed: true } })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_closed_cluster_is_founded_with_a_version_that_release_0_3_knows_unless_all_know_more() {
-        assert_eq!(founding_version(None), 5);
-        assert_eq!(founding_version(Some(5)), 5);
-        assert_eq!(founding_version(Some(queue::VERSION)), queue::VERSION);
-    }
 }

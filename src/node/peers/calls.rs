@@ -37,8 +37,7 @@ const CALL_BYTES_MAX: usize = raft::ENTRY_BYTES_MAX;
 pub(crate) enum Request {
     /// Executes commands.
     Submit(Vec<CommandBatch>),
-    /// Claims jobs. If the claim has to wait, the response says so at once, so that it doesn't delay the
-    /// sender's other requests.
+    /// [`Request::ClaimOf`] without a caller, a capacity or a rank. Only release 0.7 sends it.
     Claim(ForwardedClaim),
     /// From the leader: the outcome of a claim that waited.
     Settle(ClaimResult),
@@ -79,11 +78,11 @@ pub(crate) enum Request {
         /// The voter's label.
         to: String,
     },
-    /// Requests the state of the receiver's disk and clock.
-    Health,
+    /// Unused. It keeps the numbers of the later variants.
+    RetiredHealth,
     /// The sender's readiness for a later version of the log. The receiver responds with its own.
     Readiness(UpgradeReadiness),
-    /// Like [`Request::Claim`], with the fields that version 3 of the log added.
+    /// [`Request::ClaimOf`] without a caller. Only release 0.7 sends it.
     ClaimWith(ForwardedClaimWithCapacity),
     /// Requests the workers that currently ask for jobs.
     Pollers,
@@ -92,11 +91,8 @@ pub(crate) enum Request {
         /// The workers.
         workers: Vec<WorkerId>,
     },
-    /// Asks which of these workers have called since [`Request::ListenFor`].
-    HearingOf {
-        /// The workers.
-        workers: Vec<WorkerId>,
-    },
+    /// Unused. It keeps the numbers of the later variants.
+    RetiredHearingOf,
     /// The sender's disk takes this long to fsync the log. Only sent while that is slow.
     SlowDisk {
         /// The average, ms.
@@ -104,30 +100,31 @@ pub(crate) enum Request {
     },
     /// The sender is short of memory, or no longer is. Repeated while it is short.
     MemoryLack(Option<LowMemory>),
-    /// Asks whom a closed cluster would lock out.
-    Callers,
+    /// Unused. It keeps the numbers of the later variants.
+    RetiredCallers,
     /// Requests the receiver's contact with the other voters.
     Contact,
-    /// Like [`Request::Health`], with the receiver's disk space and memory.
+    /// Requests the state of the receiver's disk, memory and clock.
     Room,
     /// Requests the receiver's copy of a payload, because the sender's is damaged.
     Payload(StoredPayload),
-    /// Like [`Request::Callers`], and asks how far back the receiver knows them.
+    /// Asks whom a closed cluster would lock out, and how far back the receiver knows them.
     CallersSince,
     /// Requests the condition of the receiver's replica.
     Condition {
         /// The log index at which the hashes are compared.
         index: u64,
     },
-    /// Like [`Request::ClaimWith`], with the caller for whom the claim counts. Since version 7 of the log.
+    /// Claims jobs for a caller. If the claim has to wait, the response says so at once, so that it doesn't delay the
+    /// sender's other requests.
     ClaimOf(CallerId, ForwardedClaimWithCapacity),
-    /// A request to the receiver's store of jobs' output. Since version 7 of the log.
+    /// A request to the receiver's store of jobs' output.
     JobLogs(LogRequest),
     /// Asks whether the receiver's DNS resolver is slow or fails.
     Dns,
     /// Asks whether the cluster can rely on the receiver, and whether it would start again.
     Fitness,
-    /// Like [`Request::HearingOf`], and asks whether the receiver is too busy to be sure.
+    /// Asks which of these workers have called since [`Request::ListenFor`], and whether the receiver is too busy to be sure.
     HearingAndLoad {
         /// The workers.
         workers: Vec<WorkerId>,
@@ -181,16 +178,16 @@ pub(crate) enum Response {
     VotersChanged(raft::ChangeState),
     /// The response to [`Request::HandOver`].
     HandedOver(Result<(), raft::ChangeError>),
-    /// The response to [`Request::Health`].
-    Health(VoterDiskAndClock),
+    /// Unused. It keeps the numbers of the later variants.
+    RetiredHealth,
     /// The response to [`Request::Readiness`].
     Readiness(UpgradeReadiness),
     /// The response to [`Request::Pollers`].
     Pollers(Vec<PollingWorker>),
-    /// The response to [`Request::HearingOf`], and to [`Request::HearingAndLoad`] unless the receiver is busy.
+    /// The response to [`Request::HearingAndLoad`], unless the receiver is busy.
     Hearing(WorkerLivenessReport),
-    /// The response to [`Request::Callers`].
-    Callers(InsecureAccess),
+    /// Unused. It keeps the numbers of the later variants.
+    RetiredCallers,
     /// The response to [`Request::Contact`].
     Contact(QuorumContact),
     /// The response to [`Request::Room`].

@@ -35,7 +35,7 @@ pub(crate) enum AttemptError {
     Unknown,
     /// Certainly not proposed: a voter's disk is (nearly) full.
     DiskFull,
-    /// Certainly not proposed: a voter is short of memory. Only for commands of log version 7, because older builds can't read it.
+    /// Certainly not proposed: a voter is short of memory.
     MemoryFull,
 }
 
@@ -47,10 +47,7 @@ impl From<NotAppliedReason> for AttemptError {
                 Self::TooManyWaiters { retry_after_ms }
             }
             NotAppliedReason::DiskFull => Self::DiskFull,
-            // Older builds know no attempt error for memory.
-            NotAppliedReason::MemoryFull => {
-                Self::Overloaded { retry_after_ms: SHORTAGE_RETRY_AFTER_MS }
-            }
+            NotAppliedReason::MemoryFull => Self::MemoryFull,
             NotAppliedReason::NoLeader
             | NotAppliedReason::NotReady
             | NotAppliedReason::ShuttingDown
@@ -74,7 +71,7 @@ pub(crate) struct ForwardedClaim {
     pub(crate) may_come_again: bool,
 }
 
-/// A forwarded claim with the fields that a newer version added.
+/// A forwarded claim with its capacity and rank.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ForwardedClaimWithCapacity {
     /// The fields that every claim has.
@@ -293,9 +290,9 @@ pub(crate) enum MemorySeverity {
     Short,
     /// Long results are refused, too.
     Severe,
-    /// Halfway from `Short` to `Severe`. Since version 8 of the log.
+    /// Halfway from `Short` to `Severe`.
     Halfway,
-    /// Three quarters of that way. Since version 8 of the log.
+    /// Three quarters of that way.
     ThreeQuarters,
 }
 

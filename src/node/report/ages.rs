@@ -8,15 +8,13 @@ use crate::{
         claim::WaitingWorkers,
         members::{Gossip, Member, MemberRole, MemberState},
         parts::Node,
-        state::QueueMonitor,
     },
-    queue::{QueueName, WallMs, WorkerView},
+    queue::{WallMs, WorkerView},
 };
 
 /// The ages of jobs and of workers at one moment, as far as this node can tell.
 #[derive(Debug)]
 pub struct JobAndWorkerAges {
-    queues: Arc<QueueMonitor>,
     workers: Arc<WaitingWorkers>,
     now: WallMs,
     /// The names of the command workers that are alive according to gossip.
@@ -30,7 +28,6 @@ impl JobAndWorkerAges {
             member.state == MemberState::Alive && member.kind == Some(MemberRole::Worker)
         };
         Self {
-            queues: Arc::clone(&node.queues),
             workers: Arc::clone(node.claims.workers()),
             now: WallMs(node.agreed_wall_ms()),
             alive: members.into_iter().filter(is_alive).map(|member| member.name).collect(),
@@ -41,12 +38,6 @@ impl JobAndWorkerAges {
     /// applies nothing, so its clock stands still while its oldest job waits.
     pub fn now(&self, wall: WallMs) -> WallMs {
         self.now.max(wall)
-    }
-
-    /// How long the oldest pending job of a queue could have run already, ms. `added` is the time at
-    /// which it was added.
-    pub fn waited_ms(&self, queue: &QueueName, added: WallMs, now: WallMs) -> u64 {
-        now.0.saturating_sub(self.queues.could_run_since(queue, added).0)
     }
 
     /// The time at which a worker was last heard from: now, if one of its claims waits here or gossip

@@ -7,12 +7,12 @@ use super::troubles::text::count;
 use crate::{
     node::{
         basics::RemedyCommand,
-        health::{ClockSkew, SAME_KEY},
+        health::{ClockSkew, LogUpgradeStatus, SAME_KEY},
         parts::Node,
         peers::{LowMemory, Stage},
         routing::LeaderChange,
     },
-    queue::Rev,
+    queue::{Rev, Version},
 };
 
 /// The check of the node's log and disk.
@@ -50,7 +50,8 @@ pub struct Status {
 /// One condition for a node to be ready.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReadinessCheck {
-    /// The condition's name: `bootstrapped`, `leader_known`, `caught_up`, `disk`, `memory`, `wall_clock`, `progress`.
+    /// The condition's name: `bootstrapped`, `leader_known`, `caught_up`, `disk`, `memory`, `wall_clock`, `progress`,
+    /// `log_version`.
     pub name: &'static str,
     /// Whether the condition is met.
     pub is_ok: bool,
@@ -68,7 +69,7 @@ impl Status {
         // shown.
         raft.applied_index = applied_index;
         raft.commit_index = raft.commit_index.max(applied_index);
-        let checks = vec![
+        let mut checks = vec![
             bootstrapped(&raft, replica.namesake().as_ref(), replica.obstacle()),
             leader_known(&raft, replica.divergence().outvoted.iter().any(|it| it.id == raft.me.id)),
             caught_up(&raft, node.routing.has_caught_up(), is_whole),
@@ -77,6 +78,10 @@ impl Status {
             wall_clock(node.health.wall_clock()),
             progress(node.health.replicas().own_stall()),
         ];
+        // Until then, the version is only that of the entries that this replica has applied so far.
+        if node.routing.has_caught_up() {
+            checks.push(log_version(&node.upgrade.log_version()));
+        }
         let lacks_room_alone = raft.failure.is_none();
         let is_ready = checks.iter().all(|check| {
             check.is_ok
@@ -197,6 +202,21 @@ fn caught_up(raft: &raft::Status, has_caught_up: bool, is_whole: bool) -> Readin
         "still applying entries that were committed before this node started".to_owned()
     };
     ReadinessCheck { name: "caught_up", is_ok: is_whole && has_caught_up && lag <= LAG_MAX, detail }
+}
+
+fn log_version(version: &LogUpgradeStatus) -> ReadinessCheck {
+    let LogUpgradeStatus { in_force, waits_for, .. } = version;
+    let required = Version::OLDEST_SERVED.0;
+    let is_ok = *in_force >= required;
+    let detail = if is_ok {
+        format!("the log has version {in_force}")
+    } else {
+        let waits_for = waits_for.as_deref().unwrap_or("the leader");
+        format!(
+            "the log has version {in_force}, and the switch to {required} waits for {waits_for}"
+        )
+    };
+    ReadinessCheck { name: "log_version", is_ok, detail }
 }
 
 fn progress(stall: Option<Stage>) -> ReadinessCheck {

@@ -21,12 +21,12 @@ use super::{
 use crate::{
     node::{
         basics::{DedicatedRuntime, Lifecycle, NotAppliedReason, Phase, Unavailable},
-        health::{HealthMonitor, PayloadRepair},
+        health::{HealthMonitor, PayloadRepair, UpgradeTracker},
         peers::{AttemptError, CommandBatch},
         routing::{Route, Routing},
         shared::Shared,
     },
-    queue::{Command, Outcome},
+    queue::{Command, Outcome, Version},
 };
 
 /// The buckets for the durations of adds, ms.
@@ -37,6 +37,7 @@ const ADD_BOUNDS_MS: [u64; 10] = [1, 3, 10, 30, 100, 300, 1_000, 3_000, 10_000, 
 pub(crate) struct RequestExecutor {
     lifecycle: Lifecycle,
     routing: Arc<Routing>,
+    upgrade: Arc<UpgradeTracker>,
     guard: Arc<ResourceGuard>,
     cluster_clock: Arc<ClusterClock>,
     admission: Arc<Admission>,
@@ -54,11 +55,13 @@ impl RequestExecutor {
         shared: &Shared,
         routing: &Arc<Routing>,
         health: &Arc<HealthMonitor>,
+        upgrade: &Arc<UpgradeTracker>,
         limits: Limits,
     ) -> Self {
         Self {
             lifecycle: shared.lifecycle.clone(),
             routing: Arc::clone(routing),
+            upgrade: Arc::clone(upgrade),
             guard: Arc::new(ResourceGuard::new(shared, Arc::clone(health))),
             cluster_clock: Arc::new(ClusterClock::new(Arc::clone(&shared.clock))),
             admission: Admission::new(limits),
@@ -80,11 +83,8 @@ impl RequestExecutor {
         let (lifecycle, routing) = (&shared.lifecycle, || Arc::clone(&self.routing));
         let cluster_clock = Arc::clone(&self.cluster_clock);
         let (replica, adds) = (shared.replica.clone(), Arc::clone(&self.adds));
-        let answering = Responder {
-            replica: replica.clone(),
-            payloads: Arc::clone(payloads),
-            proposed: Arc::clone(&self.proposed),
-        };
+        let answering =
+            Responder { payloads: Arc::clone(payloads), proposed: Arc::clone(&self.proposed) };
         let standby =
             StandbyMatcher { replica: replica.clone(), guard: Arc::clone(&self.guard), claims };
         let proposer = Proposer::new(replica, routing(), cluster_clock, adds, answering);
@@ -175,11 +175,13 @@ impl RequestExecutor {
 
     /// Makes one attempt on this node, which leads.
     pub(crate) async fn propose(&self, work: EncodedCommands, deadline: Instant) -> AttemptResult {
+        self.check_log_version()?;
         self.proposed.submit(self.guard.admit(work)?, deadline).await
     }
 
     /// Makes one attempt through another node, which leads.
     pub(crate) async fn forward(&self, work: EncodedCommands, deadline: Instant) -> AttemptResult {
+        self.check_log_version()?;
         self.forwarded.submit(work, deadline).await
     }
 
@@ -192,6 +194,7 @@ impl RequestExecutor {
         if !self.routing.leads() {
             return Err(AttemptError::NotProposed);
         }
+        self.check_log_version()?;
         let deadline =
             Instant::now() + remaining.min(Duration::from_millis(submitted.remaining_ms));
         let work = EncodedCommands::received(submitted.commands).map_err(|reason| {
@@ -200,6 +203,15 @@ impl RequestExecutor {
         })?;
         let work = self.guard.admit(work)?;
         Ok(self.proposed.enqueue(work.admit(&self.admission)?, deadline))
+    }
+
+    /// Keeps all commands out of a log that is too old for them. Its replicas may be unable to read them.
+    fn check_log_version(&self) -> Result<(), AttemptError> {
+        if self.upgrade.has_reached(Version::OLDEST_SERVED) {
+            Ok(())
+        } else {
+            Err(AttemptError::NotProposed)
+        }
     }
 
     /// Refuses work that a voter has no memory for.

@@ -12,11 +12,11 @@ use crate::{
     node::{
         health::{FetchError, PayloadRepair},
         peers::AttemptError,
-        state::{Machine, fitting, granted},
+        state::{fitting, granted},
     },
     queue::{
         ClaimedJob, Command, CommandReply, Fail, LeaseRef, Outcome, PayloadBytes,
-        ReleaseWithDetails, Retry, Rev, Version,
+        ReleaseWithDetails, Retry, Rev,
     },
 };
 
@@ -30,7 +30,6 @@ const LOST: &str = "the payload is damaged on every server: give the job a new o
 /// Responds to callers, while this node leads.
 #[derive(Debug, Clone)]
 pub(super) struct Responder {
-    pub(super) replica: raft::Replica<Machine>,
     pub(super) payloads: Arc<PayloadRepair>,
     /// The commands for this node's own log.
     pub(super) proposed: Arc<Batcher>,
@@ -77,11 +76,8 @@ impl Responder {
         missing: &[(Rev, FetchError)],
     ) -> Result<(), AttemptError> {
         let Ok(CommandReply::Claimed(jobs)) = &mut outcome.result else { return Ok(()) };
-        let version = self.replica.look(|machine| machine.state().version());
         let release =
-            |holding, delay_ms| ReleaseWithDetails::undelivered(holding, delay_ms).command(version);
-        let retry =
-            if Version(version) >= Version::SEVENTH { Retry::NeverInPlace } else { Retry::Never };
+            |holding, delay_ms| ReleaseWithDetails::undelivered(holding, delay_ms).command();
         let mut ends = Vec::new();
         // Without these, more jobs would fit into the response, whose payloads weren't read.
         let excess = jobs.split_off(fitting(jobs));
@@ -94,9 +90,11 @@ impl Responder {
                 None if rev.is_none() && !is_excess => return false,
                 None => release(holding, 0),
                 Some(FetchError::Unknown) => release(holding, UNKNOWN_DELAY_MS),
-                Some(FetchError::Lost) => {
-                    Command::Fail(Fail { holding, error: Some(LOST.into()), retry })
-                }
+                Some(FetchError::Lost) => Command::Fail(Fail {
+                    holding,
+                    error: Some(LOST.into()),
+                    retry: Retry::NeverInPlace,
+                }),
             });
             true
         };

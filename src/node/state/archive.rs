@@ -13,7 +13,7 @@ use tokio::{
 };
 
 use super::PayloadStore;
-use crate::queue::{Job, JobId, JobNumber, JobState, JobView, Version};
+use crate::queue::{Job, JobId, JobNumber, JobState, JobView};
 
 /// How many reads of the archive may run at once. Each blocks a thread while the disk works.
 const READS_MAX: usize = 4;
@@ -55,14 +55,12 @@ pub trait Archive: fmt::Debug + Send + Sync {
 pub struct RemovedJob {
     /// The job.
     pub job: Arc<Job>,
-    /// The log version at that time. Every release that supports it must be able to read what the archive writes.
-    pub log_version: Version,
     payloads: Option<Arc<PayloadStore>>,
 }
 
 impl RemovedJob {
-    pub(super) fn new(job: Arc<Job>, log_version: Version, payloads: &Arc<PayloadStore>) -> Self {
-        Self { job, log_version, payloads: Some(Arc::clone(payloads)) }
+    pub(super) fn new(job: Arc<Job>, payloads: &Arc<PayloadStore>) -> Self {
+        Self { job, payloads: Some(Arc::clone(payloads)) }
     }
 
     /// Returns the job with its payload. `None` if the payload was deleted meanwhile. Blocks on the disk.
@@ -84,7 +82,7 @@ impl RemovedJob {
 /// For jobs that still have their payload.
 impl From<Arc<Job>> for RemovedJob {
     fn from(job: Arc<Job>) -> Self {
-        Self { job, log_version: Version::default(), payloads: None }
+        Self { job, payloads: None }
     }
 }
 

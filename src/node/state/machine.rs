@@ -188,7 +188,7 @@ impl StateMachine for Machine {
         }
         failures.note(ends, &applied.outcomes, &self.state);
         self.observers.publish_access(self.state.access());
-        let departed = (applied.departed, queue::Version(self.state.version()), &self.payloads);
+        let departed = (applied.departed, &self.payloads);
         let mut changes = applied.changes;
         drop_needless_wake_ups(&mut changes, &applied.outcomes, &self.state);
         self.observers.report(changes, self.state.deadlines(), departed);

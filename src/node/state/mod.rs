@@ -40,7 +40,7 @@ pub(crate) use queue_monitor::{QueueActivity, QueueMonitor};
 pub use restore::{RestoreError, RestoreSummary, restore, verify_backup};
 pub use snapshot::BackupContents;
 pub use statistics::{
-    DurationHistogram, JobRunTotals, JobThroughput, STATISTICS_LOG_VERSION, Series, Statistics,
-    TimeBucket, TimeCoverage, UsageDimension, Window,
+    DurationHistogram, JobRunTotals, JobThroughput, Series, Statistics, TimeBucket, TimeCoverage,
+    UsageDimension, Window,
 };
 pub(crate) use unused::leave_unused_cluster;

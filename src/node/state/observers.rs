@@ -16,10 +16,7 @@ use super::{
 };
 use crate::{
     node::basics::Clock,
-    queue::{
-        AccessControl, AuditRecord, Change, Deadlines, RemovedJobs, Rev, Transition, Version,
-        WallMs,
-    },
+    queue::{AccessControl, AuditRecord, Change, Deadlines, RemovedJobs, Rev, Transition, WallMs},
 };
 
 /// Claims that wait for jobs.
@@ -168,13 +165,13 @@ impl Observers {
         self.clock.monotonic_ms().saturating_sub(self.applied_ms.load(Ordering::Relaxed))
     }
 
-    /// Notifies all parts of an entry that was just applied. `departed` are the jobs that left the state, the log version, and
-    /// the store of their payloads.
+    /// Notifies all parts of an entry that was just applied. `departed` are the jobs that left the state, and the store
+    /// of their payloads.
     pub(super) fn report(
         &self,
         changes: Vec<Change>,
         deadlines: Deadlines,
-        departed: (RemovedJobs, Version, &Arc<PayloadStore>),
+        departed: (RemovedJobs, &Arc<PayloadStore>),
     ) {
         for change in &changes {
             match change {
@@ -188,9 +185,9 @@ impl Observers {
         }
         self.publish(deadlines);
         self.applied_ms.store(self.clock.monotonic_ms(), Ordering::Relaxed);
-        let (RemovedJobs(jobs), log_version, payloads) = departed;
+        let (RemovedJobs(jobs), payloads) = departed;
         if !jobs.is_empty() {
-            let departed = jobs.into_iter().map(|job| RemovedJob::new(job, log_version, payloads));
+            let departed = jobs.into_iter().map(|job| RemovedJob::new(job, payloads));
             self.archive.offer(departed.collect());
         }
     }

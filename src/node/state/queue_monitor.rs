@@ -1,9 +1,4 @@
-//! Remembers since when jobs could run and since when queues stand still. The replicated state doesn't contain
-//! these times.
-//!
-//! Before log version 8, the state has the time when a job was added, but not when it could first run. Comparing two
-//! checks of a queue narrows that down. Say the oldest pending job at noon was added at 11:58. Then a job that is
-//! pending now and was added before 11:58 wasn't pending at noon: it became due, was released or was retried later.
+//! Remembers since when queues stand still. The replicated state doesn't contain these times.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::{Machine, Observers, job_counters::RecentTraffic};
 use crate::{
     node::basics::Clock,
-    queue::{FailureTimes, JobState, QueueName, QueueView, State, Version, WallMs},
+    queue::{FailureTimes, JobState, QueueName, QueueView, State, WallMs},
 };
 
 /// The pause between two checks of the queues. A check may take at most one part in `LOOK_SHARE` of the time.
@@ -27,8 +22,6 @@ const LOOK_SHARE: u32 = 20;
 const QUEUES_PER_CHECK: usize = 500;
 /// With more queues than this, callers get the last regular check instead of a new one.
 const QUEUES_ON_REQUEST_MAX: usize = 100;
-/// How many checks are remembered for each queue. The first and the last are the most useful.
-const MARKS_MAX: usize = 16;
 
 /// The observations of this node about the queues.
 #[derive(Debug)]
@@ -36,7 +29,7 @@ pub(crate) struct QueueMonitor {
     clock: Arc<dyn Clock>,
     replica: Replica<Machine>,
     observers: Arc<Observers>,
-    queues: Mutex<BTreeMap<QueueName, QueueObservation>>,
+    queues: Mutex<BTreeMap<QueueName, QueueActivity>>,
 }
 
 impl QueueMonitor {
@@ -75,22 +68,14 @@ impl QueueMonitor {
             let seen = self.replica.look(|machine| {
                 let state = machine.whole()?;
                 let views = state.queues_after(after.as_ref(), QUEUES_PER_CHECK);
-                Some((self.failure_times(state, &views), views, state.wall(), state.version()))
+                Some((self.failure_times(state, &views), views, state.wall()))
             });
-            let Some((failures, views, wall, version)) = seen else { return };
+            let Some((failures, views, wall)) = seen else { return };
             let now = wall.max(WallMs(self.clock.wall_ms()));
             let mut queues = self.lock();
             for (view, failures) in views.iter().zip(failures) {
                 let seen = queues.entry(view.name.clone()).or_default();
-                let oldest = view.totals.oldest_pending;
-                let oldest = oldest.map(|added| seen.marks.could_run_since(added));
-                seen.work =
-                    QueueActivity { failures, ..seen.work.next(view, &recent, oldest, at, now) };
-                // If no job is pending, all jobs that are added from now on have a later time than this.
-                let added = view.totals.oldest_pending.unwrap_or(WallMs(wall.0 + 1));
-                if Version(version) < Version::EIGHTH {
-                    seen.marks.note(PendingJobAgeSample { at: now, added });
-                }
+                *seen = QueueActivity { failures, ..seen.next(view, &recent, at, now) };
             }
             names.extend(views.iter().map(|view| view.name.clone()));
             if views.len() < QUEUES_PER_CHECK {
@@ -106,8 +91,8 @@ impl QueueMonitor {
         let queues = self.lock();
         let times = |view: &QueueView| {
             let failed = *view.totals.by_status.get(&JobState::Failed)?;
-            let known = queues.get(&view.name).filter(|seen| seen.work.failed == failed);
-            known.and_then(|seen| seen.work.failures).or_else(|| state.failure_times(&view.name))
+            let known = queues.get(&view.name).filter(|seen| seen.failed == failed);
+            known.and_then(|seen| seen.failures).or_else(|| state.failure_times(&view.name))
         };
         views.iter().map(times).collect()
     }
@@ -115,25 +100,12 @@ impl QueueMonitor {
     /// The queues at the last check, by name.
     pub(crate) fn work(&self) -> Vec<(QueueName, QueueActivity)> {
         let queues = self.lock();
-        queues.iter().map(|(name, seen)| (name.clone(), seen.work.clone())).collect()
+        queues.iter().map(|(name, seen)| (name.clone(), seen.clone())).collect()
     }
 
-    /// The time since which a pending job of `queue` that was added at `added` could run. As exact as the pause
-    /// between two checks.
-    pub(crate) fn could_run_since(&self, queue: &QueueName, added: WallMs) -> WallMs {
-        self.lock().get(queue).map_or(added, |seen| seen.marks.could_run_since(added))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<QueueName, QueueObservation>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<QueueName, QueueActivity>> {
         self.queues.lock().expect("nothing panics while the queues are locked")
     }
-}
-
-/// The observations about one queue.
-#[derive(Debug, Default)]
-struct QueueObservation {
-    marks: PendingJobAgeSamples,
-    work: QueueActivity,
 }
 
 /// The jobs of a queue at the last check.
@@ -163,21 +135,14 @@ pub(crate) struct QueueActivity {
 
 impl QueueActivity {
     /// The next observation, from a new view of the queue.
-    fn next(
-        &self,
-        view: &QueueView,
-        recent: &RecentTraffic,
-        oldest: Option<WallMs>,
-        at: Instant,
-        now: WallMs,
-    ) -> Self {
+    fn next(&self, view: &QueueView, recent: &RecentTraffic, at: Instant, now: WallMs) -> Self {
         let count = |state| view.totals.by_status.get(&state).copied().unwrap_or(0);
         let pending = count(JobState::Pending);
         let is_served = count(JobState::Claimed) + count(JobState::Running) > 0
             || recent.claimed.contains(&view.name);
         let is_still = view.is_claimable && !is_served;
         let busy_at = (is_served || pending > 0 && !is_still).then_some(now).or(self.busy_at);
-        let oldest = self.oldest.or(oldest.max(busy_at)).filter(|_| is_still);
+        let oldest = self.oldest.or(view.totals.oldest_pending.max(busy_at)).filter(|_| is_still);
         let still_since = is_still.then(|| self.still_since.unwrap_or(at));
         let failed = count(JobState::Failed);
         let has_grown = self.still_since.is_some() && pending > self.pending;
@@ -194,37 +159,6 @@ impl QueueActivity {
             grew_at,
             still_since,
         }
-    }
-}
-
-/// Past checks of the oldest pending job of a queue.
-#[derive(Debug, Clone, Default)]
-struct PendingJobAgeSamples(Vec<PendingJobAgeSample>);
-
-/// At the time `at`, all pending jobs had been added at `added` or later.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct PendingJobAgeSample {
-    at: WallMs,
-    added: WallMs,
-}
-
-impl PendingJobAgeSamples {
-    fn note(&mut self, mark: PendingJobAgeSample) {
-        // Earlier checks with the same or a weaker bound are redundant.
-        while self.0.last().is_some_and(|last| last.added <= mark.added) {
-            self.0.pop();
-        }
-        if self.0.len() >= MARKS_MAX {
-            self.0.remove(MARKS_MAX / 2);
-        }
-        self.0.push(mark);
-    }
-
-    /// The time since which a pending job that was added at `added` could run. As exact as the pause between two
-    /// checks.
-    fn could_run_since(&self, added: WallMs) -> WallMs {
-        let later = self.0.iter().rev().find(|mark| added < mark.added);
-        later.map_or(added, |mark| mark.at.max(added))
     }
 }
 
@@ -255,43 +189,6 @@ mod tests {
         }
     }
 
-    fn marks(looks: &[(u64, u64)]) -> PendingJobAgeSamples {
-        let mut marks = PendingJobAgeSamples::default();
-        for (at, added) in looks {
-            marks.note(PendingJobAgeSample { at: WallMs(*at), added: WallMs(*added) });
-        }
-        marks
-    }
-
-    // Situation: jobs were added at 1,000, 1,010 and 1,020 with a delay, and become due together. Before that,
-    // nothing was pending for a while. Claim: each job has waited since they became due, even after the older
-    // jobs are done.
-    #[test]
-    fn delayed_jobs_wait_from_when_they_came_due() {
-        let mut marks = marks(&[(2_000, 1_021), (3_000, 1_021)]);
-        assert_eq!(marks.could_run_since(WallMs(1_000)), WallMs(3_000));
-        marks.note(PendingJobAgeSample { at: WallMs(4_000), added: WallMs(1_000) });
-        assert_eq!(marks.could_run_since(WallMs(1_000)), WallMs(3_000));
-        marks.note(PendingJobAgeSample { at: WallMs(5_000), added: WallMs(1_010) });
-        assert_eq!(marks.could_run_since(WallMs(1_020)), WallMs(3_000), "the first two are done");
-    }
-
-    #[test]
-    fn a_ready_job_has_waited_since_it_was_added() {
-        let marks = marks(&[(2_000, 1_500), (9_000, 1_500), (9_500, 1_500)]);
-        assert_eq!(marks.could_run_since(WallMs(1_500)), WallMs(1_500));
-        assert_eq!(marks.could_run_since(WallMs(9_700)), WallMs(9_700));
-    }
-
-    #[test]
-    fn looks_are_forgotten_before_they_are_many() {
-        let looks: Vec<_> = (0..100).map(|look| (1_000 + look, 900 - look)).collect();
-        let marks = marks(&looks);
-        assert_eq!(marks.0.len(), MARKS_MAX);
-        assert_eq!(marks.could_run_since(WallMs(0)), WallMs(1_099));
-        assert_eq!(marks.could_run_since(WallMs(899)), WallMs(1_000));
-    }
-
     #[test]
     fn a_queue_is_unattended_since_it_was_last_served_or_held_back() {
         let mut work = QueueActivity::default();
@@ -300,8 +197,7 @@ mod tests {
                 claimed: was_claimed.then(|| queue("q")).into_iter().collect(),
                 ..RecentTraffic::default()
             };
-            work =
-                work.next(view, &recent, view.totals.oldest_pending, Instant::now(), WallMs(now));
+            work = work.next(view, &recent, Instant::now(), WallMs(now));
             assert_eq!(work.still_since.is_some(), work.oldest.is_some());
             work.oldest.map(|at| at.0)
         };

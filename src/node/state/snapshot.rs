@@ -11,8 +11,7 @@
 //! for other nodes have this format. In format 2, the payloads are in files of this node. The snapshot lists them before the other
 //! records: each as a record `FileManifestEntry`, with a zero at the end.
 //!
-//! A payload that `queue backup --skip-damaged` left out has the length 0 in its `StoredPayload`, and an empty record. Releases up to
-//! 0.4 refuse it, because its hash is wrong.
+//! A payload that `queue backup --skip-damaged` left out has the length 0 in its `StoredPayload`, and an empty record.
 //!
 //! From version 5 of the log on, the statistics follow the last zero: records of their own, and another zero.
 

@@ -19,7 +19,7 @@ use crate::{
 
 /// The first version of the log whose snapshots have statistics. Usage is counted from the switch to this version on, because
 /// only then all servers count the same entries.
-pub const STATISTICS_LOG_VERSION: u32 = 5;
+const STATISTICS_LOG_VERSION: u32 = 5;
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
 /// The series of rates: the length of a bucket in ms, and how many buckets are kept.

@@ -440,9 +440,9 @@ impl ReleaseWithDetails {
         Self { release: Release { holding, delay_ms }, reason: None, is_unstarted: true }
     }
 
-    /// The command for a log of this version. Before version 7, the details are dropped.
-    pub fn command(self, version: u32) -> Command {
-        if Version(version) >= Version::SEVENTH && (self.is_unstarted || self.reason.is_some()) {
+    /// The shortest command that has its details.
+    pub fn command(self) -> Command {
+        if self.is_unstarted || self.reason.is_some() {
             Command::ReleaseWith(Box::new(self))
         } else {
             Command::Release(self.release)

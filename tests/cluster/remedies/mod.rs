@@ -48,6 +48,7 @@ remedies!(ProblemCode {
     ProblemCode::NoCluster => "see Obstacle";
     ProblemCode::LogFailed | ProblemCode::DiskSlow | ProblemCode::ArchiveOff => "the disk needs a repair";
     ProblemCode::Stalled | ProblemCode::LeadersLost => "the disk, the network or the machine needs a repair";
+    ProblemCode::LogOutdated => "the servers must be upgraded, or the settings edited; tests/released does that";
     ProblemCode::LogUnverified => "the disk must be checked, and the server restarted";
     ProblemCode::DiskFilling => "the queue needs more workers, or the disk more space";
     ProblemCode::Overloaded => "the machine needs more CPU, or the producers a change";

@@ -127,11 +127,6 @@ async fn what_the_sqs_api_does_not_do_is_refused_with_the_way_out() {
         xml.status == 400 && text.contains("<Code>InvalidAction</Code>") && text.contains("SDK"),
         "{text}"
     );
-
-    let site = Setup { hold_upgrade: true, ..Setup::default() }.start().await;
-    site.until_ready().await;
-    let early = site.send("POST", "/", &[("X-Amz-Target", "AmazonSQS.ListQueues")], b"{}").await;
-    assert_eq!(code(&early, 400), "UnsupportedOperation");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -86,7 +86,7 @@ impl Client {
         let then = (0..following).map(|_| self.job(texts)).collect();
         let complete =
             Complete { holding: holding.clone(), result: Some(text("result", len)), then };
-        let command = if following > 0 && self.has_conditions() && self.rng.random() {
+        let command = if following > 0 && self.rng.random() {
             let conditions = vec![Conditions { run_max_ms: Some(60_000), ..Conditions::default() }];
             Command::CompleteWith(Box::new(CompleteWithConditions { complete, conditions }))
         } else {

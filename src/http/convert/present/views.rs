@@ -172,22 +172,18 @@ pub(crate) fn job((found, now): JobAtTime) -> Job {
 pub(crate) fn totals(totals: Totals, wall: WallMs, ages: &JobAndWorkerAges) -> WorkStatus {
     let now = ages.now(wall);
     let queues = totals.queues.into_iter();
-    let status = |name: QueueName, totals| {
-        let status = queue_status(&name, totals, ages, now);
-        (name, status)
-    };
     WorkStatus {
         total_items: totals.total,
         by_status: totals.by_status,
         by_type: totals.by_type,
-        queues: queues.map(|(name, totals)| status(name, totals)).collect(),
+        queues: queues.map(|(name, totals)| (name, queue_status(totals, now))).collect(),
         ..WorkStatus::default()
     }
 }
 
 /// One queue; `None` when it does not exist.
 pub(crate) fn queue(state: &State, name: &QueueName, ages: &JobAndWorkerAges) -> Option<Queue> {
-    Some(queue_waiting(state.queue(name)?, ages, ages.now(state.wall())))
+    Some(queue_waiting(state.queue(name)?, ages.now(state.wall())))
 }
 
 /// Describes a queue that doesn't exist (any more), with default settings and without jobs.
@@ -220,12 +216,12 @@ pub(crate) fn queues(
 ) -> (Vec<Queue>, Option<QueueName>) {
     let queues = state.queues_after(after, limit + 1).into_iter();
     let now = ages.now(state.wall());
-    let shown = queues.map(|queue| queue_waiting(queue, ages, now));
+    let shown = queues.map(|queue| queue_waiting(queue, now));
     page(shown.collect(), limit, |queue| &queue.queue)
 }
 
-fn queue_waiting(view: QueueView, ages: &JobAndWorkerAges, now: WallMs) -> Queue {
-    let oldest_pending_ms = waited(&view.name, &view.totals, ages, now);
+fn queue_waiting(view: QueueView, now: WallMs) -> Queue {
+    let oldest_pending_ms = waited(&view.totals, now);
     queue_shown(view, oldest_pending_ms)
 }
 
@@ -373,27 +369,17 @@ pub(crate) fn page<T, Name: Clone>(
     (items, last)
 }
 
-fn queue_status(
-    name: &QueueName,
-    totals: QueueTotals,
-    ages: &JobAndWorkerAges,
-    now: WallMs,
-) -> QueueStatus {
+fn queue_status(totals: QueueTotals, now: WallMs) -> QueueStatus {
     QueueStatus {
-        oldest_pending_ms: waited(name, &totals, ages, now),
+        oldest_pending_ms: waited(&totals, now),
         by_state: totals.by_status,
         paused: totals.is_paused,
     }
 }
 
 /// How long the oldest pending job could have run already, ms.
-fn waited(
-    name: &QueueName,
-    totals: &QueueTotals,
-    ages: &JobAndWorkerAges,
-    now: WallMs,
-) -> Option<u64> {
-    totals.oldest_pending.map(|added| ages.waited_ms(name, added, now))
+fn waited(totals: &QueueTotals, now: WallMs) -> Option<u64> {
+    totals.oldest_pending.map(|since| now.0.saturating_sub(since.0))
 }
 
 /// Converts an archived job for the wire. Checks that its payload is JSON.

@@ -25,9 +25,8 @@ use crate::{
         request::ATTEMPT_TIMEOUT,
         routing::{Route, Routing},
         shared::Shared,
-        state::Machine,
     },
-    queue::{ClaimWithCapacity, Outcome, RankedClaim, Version},
+    queue::{ClaimWithCapacity, Outcome, RankedClaim},
 };
 
 /// How much longer than its wait a claim may stay at the leader without an outcome.
@@ -43,7 +42,6 @@ pub(super) const PING_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct SentClaims {
     lifecycle: Lifecycle,
-    replica: raft::Replica<Machine>,
     routing: Arc<Routing>,
     tickets: Arc<PendingClaimTickets>,
 }
@@ -56,12 +54,7 @@ impl SentClaims {
         first_ticket: u64,
     ) -> Self {
         let tickets = PendingClaimTickets::starting_at(first_ticket);
-        Self {
-            lifecycle: shared.lifecycle.clone(),
-            replica: shared.replica.clone(),
-            routing,
-            tickets,
-        }
+        Self { lifecycle: shared.lifecycle.clone(), routing, tickets }
     }
 
     /// Claims at the leader, where the claim waits while there is no job for it. If the caller goes away, the claim is
@@ -83,21 +76,13 @@ impl SentClaims {
             ticket: settled.ticket,
             may_come_again: claimant.may_come_again,
         };
-        let with = |forwarded| ForwardedClaimWithCapacity {
-            forwarded,
-            capacity: capacity.clone(),
-            rank: *rank,
+        let forwarded =
+            ForwardedClaimWithCapacity { forwarded, capacity: capacity.clone(), rank: *rank };
+        let caller = match claimant.caller {
+            Caller::Client(id) => id,
+            Caller::Node(_) => CallerId::ANONYMOUS,
         };
-        let has_callers =
-            || Version(self.replica.look(|machine| machine.state().version())) >= Version::SEVENTH;
-        // Uses the oldest message that has all fields, so that earlier versions can read it.
-        let request = match claimant.caller {
-            Caller::Client(id) if id != CallerId::ANONYMOUS && has_callers() => {
-                Request::ClaimOf(id, with(forwarded))
-            }
-            _ if capacity.is_empty() && *rank == 0 => Request::Claim(forwarded),
-            _ => Request::ClaimWith(with(forwarded)),
-        };
+        let request = Request::ClaimOf(caller, forwarded);
         let timeout = claimant.hold.max(ATTEMPT_TIMEOUT).min(remaining);
         match self.routing.ask(route, &request, timeout).await? {
             Response::Claimed(outcome) => return outcome,

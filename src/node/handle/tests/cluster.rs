@@ -42,16 +42,17 @@ pub(super) async fn eventually<F: Future<Output = bool>>(what: &str, condition: 
     wait_for_async(what, TIMEOUT, condition).await;
 }
 
-/// The machine's clocks, with a wall clock that a test can set forward.
+/// The machine's clocks, which a test can set forward.
 #[derive(Debug)]
 struct AdjustableClock {
     machine: MachineClock,
     ahead_ms: AtomicU64,
+    skipped_ms: AtomicU64,
 }
 
 impl Clock for AdjustableClock {
     fn monotonic_ms(&self) -> u64 {
-        self.machine.monotonic_ms()
+        self.machine.monotonic_ms() + self.skipped_ms.load(Ordering::Relaxed)
     }
 
     fn wall_ms(&self) -> u64 {
@@ -115,6 +116,7 @@ impl Cluster {
             Arc::new(AdjustableClock {
                 machine: MachineClock::start(),
                 ahead_ms: AtomicU64::new(0),
+                skipped_ms: AtomicU64::new(0),
             })
         };
         let clocks = (0..voters).map(clock).collect();
@@ -192,6 +194,12 @@ impl Cluster {
     /// Sets the wall clock of a node ahead of the machine's, ms.
     pub(super) fn set_ahead(&self, number: usize, ahead_ms: u64) {
         self.clocks[number].ahead_ms.store(ahead_ms, Ordering::Relaxed);
+    }
+
+    /// Lets this much time pass for a node, ms.
+    pub(super) fn skip(&self, number: usize, ms: u64) {
+        self.clocks[number].ahead_ms.fetch_add(ms, Ordering::Relaxed);
+        self.clocks[number].skipped_ms.fetch_add(ms, Ordering::Relaxed);
     }
 
     /// Ends every node.

@@ -28,15 +28,15 @@ impl EntryWriter for FailingLog {
 // the quorum is slow, and the next try is lost. Claim: the cluster is closed before it takes a job.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_cluster_is_closed_although_its_first_entry_is_refused() {
-    // Without a key and an upgrade, the node's own term start writes nothing, so the cluster is still new.
-    let cluster = Cluster::with(1, |options| options.hold_upgrade = Arc::new(true.into())).await;
+    // Without a key, the node has founded an open cluster. This test founds it again.
+    let cluster = Cluster::of(1).await;
     let (handle, node) = (cluster.node(0), cluster.node(0).node());
     let errors = vec![ProposeError::Unknown, ProposeError::NotLeader { leader: None }];
     let log = Arc::new(FailingLog(Mutex::new(errors), node.shared.replica.clone()));
     let (routing, health) = (&node.routing, &node.health);
     let term_start =
         TermStart::new(&node.shared, log, routing, health, &node.upgrade, &node.requests, true);
-    timeout(TIMEOUT, term_start.take(handle.status().raft.term)).await.expect("the term starts");
+    timeout(TIMEOUT, term_start.found(handle.status().raft.term)).await.expect("the term starts");
     submit(handle, add("first")).await;
     assert!(handle.is_closed(), "the cluster came up open");
     cluster.end().await;

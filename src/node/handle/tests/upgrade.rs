@@ -1,92 +1,124 @@
-use std::sync::{
-    Arc, Mutex,
-    atomic::{AtomicBool, Ordering},
+use std::{
+    fs::{self, File},
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use super::{super::*, cluster::*};
 use crate::{
     node::{
-        NodeOptions,
-        samples::{add, claim, id, new_job},
+        ProblemCode,
+        basics::{Clock as _, MachineClock, codec},
+        restore,
+        samples::{add, claim, new_job},
     },
-    queue::{self, Add, Delay, JobOrTombstone, JobState},
+    queue::{self, Add, Claim, Delay, JobState, Stamp, Version, WallMs},
 };
 
-async fn follows(node: &Handle, version: u32) {
-    eventually("it follows the version", async || node.log_version().in_force == version).await;
-}
+const HOUR_MS: u64 = 3_600_000;
 
-// Situation: one of three voters holds an upgrade back, and another voter is away when the first lets go. Claim: until
-// then all nodes follow the old version and say who holds them back. Then they switch, and the absent voter follows
-// once it is back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_upgrades_once_nobody_holds_it_back() {
-    let holds_back = Arc::new(AtomicBool::new(true));
-    // The flag of the first node.
-    let its = Mutex::new(Some(Arc::clone(&holds_back)));
-    let mut cluster = Cluster::with(3, |options| {
-        options.hold_upgrade = its.lock().unwrap().take().unwrap_or_default();
-    })
-    .await;
+async fn a_new_cluster_serves_although_its_upgrade_is_held() {
+    let cluster = Cluster::with(3, |options| options.hold_upgrade = Arc::new(true.into())).await;
+    submit(cluster.node(0), add("a")).await;
     for node in cluster.running() {
-        let holder = if node.status().raft.me.label == "n0" { "this node" } else { "n0" };
-        eventually("it knows who holds it back", async || {
-            let waits_for = node.log_version().waits_for.unwrap_or_default();
-            waits_for == format!("{holder}, where `hold_upgrade` is set")
-        })
-        .await;
-        assert_eq!(node.log_version().in_force, 1);
+        assert_eq!(node.log_version().in_force, Version::OLDEST_SERVED.0);
     }
-    submit(cluster.node(0), add("before")).await;
-    let away = cluster.followers().await.into_iter().find(|number| *number != 0).unwrap();
-    cluster.crash(away).await;
-    holds_back.store(false, Ordering::Relaxed);
-    for node in cluster.running() {
-        follows(node, queue::VERSION).await;
-    }
-    cluster.start(away).await;
-    follows(cluster.node(away), queue::VERSION).await;
-    assert!(job(cluster.node(away), "before").await.is_some());
     cluster.end().await;
 }
 
-// Situation: there are a delayed job and a leased job when the whole cluster stops for an hour, with the log's newest
-// version or the first. Claim: after the restart the delayed job is due, and the leased job still belongs to its
-// holder. A delay that is set as soon as the cluster responds lasts its full time.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_outdated_log_takes_no_command_until_its_switch() {
+    let is_held = Arc::new(AtomicBool::new(true));
+    let cluster = outdated(&is_held).await;
+    let node = cluster.node(0);
+    let is_reported = || node.troubles().iter().any(|it| it.code == ProblemCode::LogOutdated);
+
+    let refused = node.submit(vec![add("early")], Duration::from_millis(50)).await;
+    assert!(matches!(refused, Err(Unavailable::NotApplied(_))), "{refused:?}");
+    assert!(job(node, "early").await.is_none());
+    assert!(!node.status().is_ready);
+    assert!(is_reported());
+
+    is_held.store(false, Ordering::Relaxed);
+    submit(node, add("late")).await;
+    assert_eq!(node.log_version().in_force, queue::VERSION);
+    assert!(!is_reported());
+    cluster.ready().await;
+    cluster.end().await;
+}
+
+// Situation: an old log has a delayed job and a leased job, and waits an hour for its switch. Claim: afterwards the delayed job
+// is due, and the leased job still belongs to its holder, who couldn't renew the lease.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_delay_ends_while_the_switch_waits_and_no_lease_does() {
+    let is_held = Arc::new(AtomicBool::new(true));
+    let cluster = outdated(&is_held).await;
+    let replica = &cluster.node(0).shared().replica;
+    let stamp = replica.look(|it| Stamp { clock: it.state().clock(), wall: it.state().wall() });
+    let commands = lease_and_delay().map(|command| codec::encode_command(&command));
+    replica.propose(codec::encode_entry(stamp, commands.iter())).await.unwrap();
+
+    cluster.skip(0, HOUR_MS);
+    is_held.store(false, Ordering::Relaxed);
+    assert_only_the_delay_has_ended(cluster.node(0)).await;
+    cluster.end().await;
+}
+
+// The same, if the whole cluster stops for an hour.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_delay_ends_while_all_are_stopped_and_no_lease_does() {
-    for is_held_back in [false, true] {
-        let holds_back = Arc::new(AtomicBool::new(is_held_back));
-        let hold = |options: &mut NodeOptions| options.hold_upgrade = Arc::clone(&holds_back);
-        let mut cluster = Cluster::with(1, hold).await;
-        follows(cluster.node(0), if is_held_back { 1 } else { queue::VERSION }).await;
-        submit(cluster.node(0), add("leased")).await;
-        let granted = submit(cluster.node(0), Command::Claim(claim("w", "r"))).await;
-        assert!(grant_of(&granted).is_some());
-        submit(cluster.node(0), delayed("before")).await;
-        cluster.stop(0).await;
-        holds_back.store(false, Ordering::Relaxed);
-        cluster.set_ahead(0, 3_600_000);
-        cluster.start(0).await;
-        submit(cluster.node(0), delayed("after")).await;
-        let state = async |name: &str| {
-            let name = id(name);
-            let looked = |state: &State| match state.job(&name) {
-                Some(JobOrTombstone::Job(job)) => Some(job.state),
-                _ => None,
-            };
-            cluster.node(0).read(Consistency::Stale, HOLD, looked).await.unwrap().value
-        };
-        eventually("it is due", async || state("before").await == Some(JobState::Pending)).await;
-        assert_eq!(state("leased").await, Some(JobState::Claimed));
-        assert_eq!(state("after").await, Some(JobState::Scheduled));
-        assert_eq!(cluster.node(0).log_version().in_force, queue::VERSION);
-        cluster.end().await;
+    let mut cluster = Cluster::of(1).await;
+    for command in lease_and_delay() {
+        submit(cluster.node(0), command).await;
     }
+
+    cluster.stop(0).await;
+    cluster.set_ahead(0, HOUR_MS);
+    cluster.start(0).await;
+    assert_only_the_delay_has_ended(cluster.node(0)).await;
+    cluster.end().await;
+}
+
+/// One voter with the data of release 0.1, which has found that it can't switch yet.
+async fn outdated(is_held: &Arc<AtomicBool>) -> Cluster {
+    let mut cluster = Cluster::with(1, |options| options.hold_upgrade = Arc::clone(is_held)).await;
+    cluster.stop(0).await;
+
+    let options = cluster.raft_options(0);
+    fs::remove_dir_all(&options.data_dir).unwrap();
+    let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released/log-version-1");
+    let backup = File::open(recorded.join("queue.backup")).unwrap();
+    let now = WallMs(MachineClock::start().wall_ms());
+    restore(backup, options, crate::node::Environment::of_machine().raft, now).unwrap();
+
+    cluster.start(0).await;
+    eventually("it serves reads", async || cluster.node(0).node().routing.leads()).await;
+    assert_eq!(cluster.node(0).log_version().in_force, 1);
+    cluster
+}
+
+/// Adds and claims the job `leased`, and adds the delayed job `before`.
+fn lease_and_delay() -> [Command; 3] {
+    let leased = queue::NewJob { queue: crate::node::samples::queue("own"), ..new_job("leased") };
+    let claim = Claim { queues: vec![leased.queue.clone()], ..claim("w", "r") };
+    [Command::Add(Add { jobs: vec![leased] }), Command::Claim(claim), delayed("before")]
+}
+
+/// Also checks that a delay lasts its full time if it is set as soon as the cluster responds.
+async fn assert_only_the_delay_has_ended(node: &Handle) {
+    submit(node, delayed("after")).await;
+    let state = async |name| job(node, name).await.unwrap().state;
+    eventually("it is due", async || state("before").await == JobState::Pending).await;
+    assert_eq!(state("leased").await, JobState::Claimed);
+    assert_eq!(state("after").await, JobState::Scheduled);
 }
 
 /// Adds a job that must wait for half an hour.
 fn delayed(name: &str) -> Command {
-    let job = queue::NewJob { delay: Delay::For(1_800_000), ..new_job(name) };
+    let job = queue::NewJob { delay: Delay::For(HOUR_MS / 2), ..new_job(name) };
     Command::Add(Add { jobs: vec![job] })
 }

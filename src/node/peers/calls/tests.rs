@@ -308,15 +308,12 @@ fn requests_keep_the_bytes_of_their_format() {
         ("hand_over", Request::HandOver { to: "n2".into() }),
         ("add_voter", Request::ChangeVoters { change: add, wait_ms: 5 }),
         ("remove_voter", Request::ChangeVoters { change: remove, wait_ms: 5 }),
-        ("condition", Request::Health),
         ("readiness", Request::Readiness(UpgradeReadiness { newest: 2, is_held: true })),
         ("claim_with", Request::ClaimWith(with.clone())),
         ("askers", Request::Pollers),
         ("listen_for", Request::ListenFor { workers: vec![WorkerId::parse("w").unwrap()] }),
-        ("hearing_of", Request::HearingOf { workers: vec![WorkerId::parse("w").unwrap()] }),
         ("slow_disk", Request::SlowDisk { sync_ms: 450 }),
         ("memory_lack", Request::MemoryLack(Some(lack))),
-        ("callers", Request::Callers),
         ("contact", Request::Contact),
         ("room", Request::Room),
         ("payload", Request::Payload(StoredPayload { rev: Rev(7), len: 300, hash: 9 })),
@@ -396,10 +393,6 @@ fn responses_since_2() -> Vec<(&'static str, Response)> {
         ("askers", Response::Pollers(vec![samples::poller()])),
         ("operated_since_4", Response::Submitted(vec![Ok(outcomes_since_4())])),
         ("hearing", Response::Hearing(WorkerLivenessReport { heard: heard.into(), present: 7 })),
-        (
-            "callers",
-            Response::Callers(InsecureAccess { has_cluster_key: true, callers: vec![caller] }),
-        ),
         ("contact", Response::Contact(contact())),
         (
             "room",
@@ -414,7 +407,7 @@ fn responses_since_2() -> Vec<(&'static str, Response)> {
         (
             "callers_since",
             Response::CallersSince {
-                open_to: InsecureAccess { has_cluster_key: true, callers: vec![] },
+                open_to: InsecureAccess { has_cluster_key: true, callers: vec![caller] },
                 known_for_ms: Some(7),
             },
         ),
@@ -493,7 +486,6 @@ fn responses_keep_the_bytes_of_their_format() {
         ("no_cause", Response::Cause(None)),
         ("down", Response::WorkerDown(SessionDownVote::Down)),
         ("not_down", Response::WorkerDown(SessionDownVote::NotDown)),
-        ("condition", Response::Health(health())),
     ];
 
     let responses = responses.into_iter().chain(causes).chain(ended).chain(responses_since_2());

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     node::{
-        health::{GossipMonitor, GossipProblems, LaggingVoter},
+        health::{GossipMonitor, GossipProblems, LaggingVoter, LogUpgradeStatus},
         parts::Node,
         peers::{LowMemory, Stage, VoterDiskAndClock},
         routing::LeaderChange,
@@ -55,6 +55,8 @@ pub(super) struct Observations {
     pub(super) stalled: Vec<(Peer, Stage)>,
     /// Whether this node started without a valid `log-end`.
     pub(super) is_log_unverified: bool,
+    /// The version of the log, once this replica has caught up.
+    pub(super) log_version: Option<LogUpgradeStatus>,
     /// A node of a second cluster.
     pub(super) other_cluster: Option<Peer>,
     /// How many more voters may fail before writes stop; `None` if there is no majority now.
@@ -197,6 +199,7 @@ impl Observations {
             divergence: shared.replica.divergence(),
             stalled: health.replicas().stalled(),
             is_log_unverified: shared.replica.is_log_unverified(),
+            log_version: node.routing.has_caught_up().then(|| node.upgrade.log_version()),
             other_cluster: health.replicas().other_cluster(),
             to_spare: lagging.to_spare(),
             gossip: node.gossip_watch.as_deref().map(GossipMonitor::problems).unwrap_or_default(),

@@ -78,6 +78,7 @@ codes! {
     AloneByMistake "alone_by_mistake" "This server is a cluster of its own, but its settings name others.";
     NoVote "no_vote" "This server isn't a voter.";
     NoLeader "no_leader" "There is no leader.";
+    LogOutdated "log_outdated" "The log's version is too old for this release, and a server delays the switch, so all writes are refused.";
     DiskShort "disk_short" "A voter's disk is nearly full.";
     MemoryShort "memory_short" "A voter is short of memory, so new jobs are refused.";
     ConnectionsFull "connections_full" "This server has as many connections as `max_connections` allows, so it refuses new ones.";

@@ -1,4 +1,4 @@
-//! Finds problems of the replicas: different or unverified data, stalls, and a second cluster.
+//! Finds problems of the replicas: different or unverified data, stalls, an outdated log, and a second cluster.
 
 use raft::Peer;
 
@@ -7,7 +7,10 @@ use super::{
     problem::{Problem, ProblemCode, Severity},
     text::{names, short},
 };
-use crate::node::{basics::RemedyCommand, peers::Stage};
+use crate::{
+    node::{basics::RemedyCommand, health::LogUpgradeStatus, peers::Stage},
+    queue::Version,
+};
 
 /// The section of the manual with the recovery steps.
 const MANUAL: &str = "\"Servers have different data\" in docs/recover.md";
@@ -17,7 +20,32 @@ pub(super) fn troubles(seen: &Observations) -> Vec<Problem> {
     let outvoted = seen.divergence.outvoted.iter().map(|peer| outvoted(seen, peer));
     let clusters = seen.other_cluster.as_ref().map(two_clusters);
     let unverified = seen.is_log_unverified.then(|| unverified(&seen.me.label));
-    outvoted.chain(undecided(seen)).chain(clusters).chain(stalled).chain(unverified).collect()
+    let of_data = outvoted.chain(undecided(seen)).chain(clusters).chain(stalled).chain(unverified);
+    of_data.chain(seen.log_version.as_ref().and_then(outdated)).collect()
+}
+
+fn outdated(version: &LogUpgradeStatus) -> Option<Problem> {
+    let LogUpgradeStatus { in_force, waits_for, .. } = version;
+    let required = Version::OLDEST_SERVED.0;
+    if *in_force >= required {
+        return None;
+    }
+
+    let waits_for = waits_for.as_ref()?;
+    let text = format!(
+        "The log has version {in_force}, so this server refuses all writes. The switch to version {required} waits for {waits_for}."
+    );
+    let remedy = "Upgrade all servers that are running, and remove `hold_upgrade` from their settings. After the switch, earlier \
+                  releases can't read the data, so create a backup first.";
+    let headline = "Writes are refused until the log is upgraded";
+    Some(Problem::new(
+        ProblemCode::LogOutdated,
+        Severity::Critical,
+        "",
+        headline,
+        text,
+        remedy.to_owned(),
+    ))
 }
 
 fn unverified(me: &str) -> Problem {

@@ -496,7 +496,7 @@ fn a_shortage_postpones_new_parents_while_others_wait_for_children() {
         delay_ms = delay_ms.max(bench.state.postponement_ms(&holding.job).unwrap());
         assert!(delay_ms <= 2000 + age_ms / 2, "{delay_ms} after {age_ms}");
         age_ms += delay_ms;
-        bench.run_all([ReleaseWithDetails::undelivered(holding, delay_ms).command(VERSION)]);
+        bench.run_all([ReleaseWithDetails::undelivered(holding, delay_ms).command()]);
         bench.pass(delay_ms);
     }
     assert!((300_000..=601_000).contains(&delay_ms), "{delay_ms}");

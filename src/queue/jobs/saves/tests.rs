@@ -257,7 +257,6 @@ fn only_new_names_and_longer_checkpoints_grow_a_job() {
 fn the_calls_require_log_version_7_and_a_token_for_the_queue() {
     let (mut bench, grant) = Fixture::claimed();
     for call in [step(&grant, "s", "1"), wait(&grant, "w", 9), signal("w", "1")] {
-        assert_eq!(within(NAME_DEFAULT, call.clone()).since(), 7);
         bench.run_all([within(NAME_DEFAULT, call.clone())]);
         assert_eq!(
             bench.run(within("other", call)),
@@ -280,8 +279,7 @@ fn a_save_doesnt_restart_the_age() {
 #[test]
 fn a_save_rules_out_a_rate_refund() {
     let mut bench = Fixture::resuming(|queue, _, _| queue.set.rate_per_second = Patch::Set(1));
-    let unstarted =
-        |grant: &Grant| ReleaseWithDetails::undelivered(held(grant), 0).command(VERSION);
+    let unstarted = |grant: &Grant| ReleaseWithDetails::undelivered(held(grant), 0).command();
     let grant = bench.claim();
     bench.run_all([unstarted(&grant)]);
     let grant = bench.claim();

@@ -154,8 +154,7 @@ impl Replica {
     fn release(&mut self, reason_bytes: usize) -> &mut Self {
         self.settle(1, |_, holding| {
             let reason = Some("r".repeat(reason_bytes).into());
-            ReleaseWithDetails { reason, ..ReleaseWithDetails::undelivered(holding, 0) }
-                .command(VERSION)
+            ReleaseWithDetails { reason, ..ReleaseWithDetails::undelivered(holding, 0) }.command()
         })
     }
 
