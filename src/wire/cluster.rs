@@ -117,7 +117,7 @@ pub struct NodeStatus {
     /// All problems that this server has detected, the most severe first. Within a severity, problems that began or
     /// grew in the last ten minutes come first. Older versions don't have this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub troubles: Option<Vec<Trouble>>,
+    pub troubles: Option<Vec<Problem>>,
     /// The version of the log that the cluster uses. Older versions don't have this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_version: Option<LogVersion>,
@@ -143,7 +143,7 @@ pub struct LogVersion {
 
 /// A problem, and how to fix it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Trouble {
+pub struct Problem {
     /// The kind of problem: `log_failed`, `replicas_differ`, `two_clusters`, `stalled`, `no_cluster`,
     /// `alone_by_mistake`, `no_vote`, `no_leader`, `disk_short`, `memory_short`, `connections_full`, `payload_damaged`,
     /// `voter_lagging`, `memory_filling`, `disk_filling`, `overloaded`, `disk_slow`, `clock_off`, `leaders_lost`, `dns_failing`,

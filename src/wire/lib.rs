@@ -68,7 +68,7 @@ pub use history::*;
 pub use jobs::*;
 pub use list::*;
 pub use logs::*;
-pub use needs::{Capacity, Has, Need, Needs};
+pub use needs::{Capacity, Need, Needs, Resource};
 pub use next::*;
 pub use peers::*;
 pub use query::percent_decoded;

@@ -13,7 +13,7 @@ const TEXT_BYTES_MAX: usize = 256;
 /// The needs of a job, by name.
 pub type Needs = BTreeMap<String, Need>;
 /// The capacity of a worker, by name.
-pub type Capacity = BTreeMap<String, Has>;
+pub type Capacity = BTreeMap<String, Resource>;
 
 /// A need of a job: an amount or a kind.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -28,7 +28,7 @@ pub enum Need {
 /// A part of a worker's capacity: an amount that its jobs share, or kinds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
-pub enum Has {
+pub enum Resource {
     /// An amount that all jobs of the worker share.
     Amount(u64),
     /// One kind.
@@ -52,9 +52,9 @@ pub(super) fn capacity(fields: &mut Fields<'_>) -> Result<Capacity, ApiError> {
     let capacity: Capacity =
         entries(fields, "capacity", "whole numbers, texts and lists of texts")?;
     let texts = capacity.values().flat_map(|has| match has {
-        Has::Amount(_) => &[][..],
-        Has::Kind(kind) => std::slice::from_ref(kind),
-        Has::Kinds(kinds) => kinds,
+        Resource::Amount(_) => &[][..],
+        Resource::Kind(kind) => std::slice::from_ref(kind),
+        Resource::Kinds(kinds) => kinds,
     });
     are_short("capacity", capacity.keys().chain(texts)).map(|()| capacity)
 }
@@ -85,7 +85,7 @@ fn are_short<'text>(
 
 #[cfg(test)]
 mod tests {
-    use crate::{AddRequest, ClaimKind, ClaimRequest, Has, Need};
+    use crate::{AddRequest, ClaimKind, ClaimRequest, Need, Resource};
 
     fn add(body: &str) -> Result<AddRequest, String> {
         AddRequest::parse(body.as_bytes()).map_err(|error| error.error)
@@ -102,8 +102,8 @@ mod tests {
         assert_eq!(job.needs["gpu"], Need::Kind("a100".into()));
         let claim = claim(r#"{"node_id":"w","capacity":{"vram_gb":80,"gpu":["a100","h100"]}}"#);
         let capacity = claim.unwrap().capacity;
-        assert_eq!(capacity["vram_gb"], Has::Amount(80));
-        assert_eq!(capacity["gpu"], Has::Kinds(vec!["a100".into(), "h100".into()]));
+        assert_eq!(capacity["vram_gb"], Resource::Amount(80));
+        assert_eq!(capacity["gpu"], Resource::Kinds(vec!["a100".into(), "h100".into()]));
     }
 
     #[test]

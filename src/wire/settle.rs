@@ -295,7 +295,7 @@ pub struct HeartbeatRequest {
     /// The leases to extend. For a single lease, you can send its fields instead of the list. With an empty list, the
     /// call only checks for changes that affect the worker.
     #[schemars(length(max = super::BATCH_ITEMS_MAX))]
-    pub items: Vec<Beat>,
+    pub items: Vec<HeartbeatItem>,
     /// How long the call may wait for a change: the worker loses a job, or should stop claiming jobs. Requires `node_id`.
     /// Default: 0.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -305,7 +305,7 @@ pub struct HeartbeatRequest {
 
 /// One lease to extend.
 #[derive(Debug, Clone, Serialize, JsonSchema)]
-pub struct Beat {
+pub struct HeartbeatItem {
     /// The job's id.
     pub work_id: JobId,
     /// The token from the claim's response.
@@ -330,11 +330,15 @@ impl HeartbeatRequest {
                 return Err(missing("node_id", "the worker's name with `wait_ms`"));
             }
             let Some(items) = fields.items("items")? else {
-                return Ok(Self { node_id, items: vec![Beat::of_fields(fields)?], wait_ms });
+                return Ok(Self {
+                    node_id,
+                    items: vec![HeartbeatItem::of_fields(fields)?],
+                    wait_ms,
+                });
             };
             fields.finish_of::<Self>()?;
             let items = items.into_iter().enumerate().map(|(index, raw)| {
-                let beat = Fields::of_raw(raw).and_then(Beat::of_fields);
+                let beat = Fields::of_raw(raw).and_then(HeartbeatItem::of_fields);
                 beat.map_err(|problem| problem.at("items", index))
             });
             Ok(Self { node_id, items: items.collect::<Result<_, _>>()?, wait_ms })
@@ -342,7 +346,7 @@ impl HeartbeatRequest {
     }
 }
 
-impl Beat {
+impl HeartbeatItem {
     fn of_fields(mut fields: Fields<'_>) -> Result<Self, ApiError> {
         let beat = Self {
             work_id: work_id(&mut fields)?,
@@ -358,25 +362,25 @@ impl Beat {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HeartbeatResponse {
     /// One result for each lease, in the same order.
-    pub items: Vec<Beaten>,
+    pub items: Vec<HeartbeatResult>,
     /// Whether the worker should stop claiming jobs.
     pub drain: bool,
     /// With `wait_ms`: the jobs that the worker lost while the call waited, including jobs that weren't in `items`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lost: Option<Vec<Beaten>>,
+    pub lost: Option<Vec<HeartbeatResult>>,
     /// The revision of this response.
     pub rev: Rev,
 }
 
 /// The result for a lease.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Beaten {
+pub struct HeartbeatResult {
     /// The job's id.
     pub work_id: JobId,
     /// The token from the request.
     pub token: Token,
     /// The state of the lease.
-    pub status: BeatStatus,
+    pub status: HeartbeatStatus,
     /// After `extended`: how long the lease lasts from the time when the call arrived, in ms.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease_expires_in_ms: Option<u64>,
@@ -385,7 +389,7 @@ pub struct Beaten {
 /// The state of a lease after a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum BeatStatus {
+pub enum HeartbeatStatus {
     /// The worker still holds the job.
     Extended,
     /// The worker no longer holds the job: stop it, and write nothing more.

@@ -17,8 +17,8 @@ use crate::{
     client::{Client, ClientError},
     queue::StepName,
     wire::{
-        Beat, ClaimRequest, Code, CompleteRequest, FailRequest, GrantedWork, HeartbeatRequest,
-        ReleaseRequest, RestartRequest, Work, WorkflowFailRequest,
+        ClaimRequest, Code, CompleteRequest, FailRequest, GrantedWork, HeartbeatItem,
+        HeartbeatRequest, ReleaseRequest, RestartRequest, Work, WorkflowFailRequest,
     },
 };
 
@@ -325,7 +325,7 @@ impl Diagnostics {
             return Ok(());
         }
         let (work_id, token) = (work.work_id.clone(), work.token);
-        let beat = Beat { work_id, token, lease_ms: None, progress: Some(progress) };
+        let beat = HeartbeatItem { work_id, token, lease_ms: None, progress: Some(progress) };
         client
             .heartbeat(&HeartbeatRequest { node_id: None, items: vec![beat], wait_ms: None })
             .await

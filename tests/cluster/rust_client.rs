@@ -6,8 +6,8 @@ use quorate::{
     client::{Client, Options, fresh_request_id},
     queue::WorkerId,
     wire::{
-        AddRequest, Beat, BeatStatus, ClaimRequest, CompleteRequest, GrantedWork, HeartbeatRequest,
-        Work,
+        AddRequest, ClaimRequest, CompleteRequest, GrantedWork, HeartbeatItem, HeartbeatRequest,
+        HeartbeatStatus, Work,
     },
 };
 use test_support::wait_for_async;
@@ -87,11 +87,18 @@ async fn a_waiting_claim_gets_a_job_that_is_extended_and_completed() {
     client.add(AddRequest::default()).await.unwrap();
     let GrantedWork { work_id, token, .. } =
         timeout(PROMPTLY, waiting).await.unwrap().unwrap().unwrap();
-    let items = vec![Beat { work_id: work_id.clone(), token, lease_ms: None, progress: None }];
+    let items =
+        vec![HeartbeatItem { work_id: work_id.clone(), token, lease_ms: None, progress: None }];
     let beats = HeartbeatRequest { node_id: None, items, wait_ms: None };
-    assert_eq!(client.heartbeat(&beats).await.unwrap().value.items[0].status, BeatStatus::Extended);
+    assert_eq!(
+        client.heartbeat(&beats).await.unwrap().value.items[0].status,
+        HeartbeatStatus::Extended
+    );
     client.complete(&CompleteRequest { work_id, token, result: None, then: vec![] }).await.unwrap();
-    assert_eq!(client.heartbeat(&beats).await.unwrap().value.items[0].status, BeatStatus::Lost);
+    assert_eq!(
+        client.heartbeat(&beats).await.unwrap().value.items[0].status,
+        HeartbeatStatus::Lost
+    );
 }
 
 #[tokio::test]

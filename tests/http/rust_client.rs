@@ -9,7 +9,7 @@ use std::{
 };
 
 use quorate::{
-    client::{Claimed, Client, EventsRequest, Failure, Options, Told, Worker},
+    client::{Claimed, Client, EventsRequest, Failure, Options, StreamItem, Worker},
     queue::JobState,
     wire::{AccessToken, AddRequest, Backoff, ClaimRequest, RESULT_BYTES_MAX},
 };
@@ -248,9 +248,11 @@ async fn a_replaced_token_costs_no_job_and_no_event() {
     let [working, listening] = [(); 2].map(|()| client(&closed.site, Some(token.clone())));
     let mut events = listening
         .events(EventsRequest { types: vec!["job_*".to_owned()], ..EventsRequest::default() });
-    assert!(matches!(events.next().await, Ok(Told::Listening { .. })));
+    assert!(matches!(events.next().await, Ok(StreamItem::Listening { .. })));
     let mut next_event = async || loop {
-        if let Told::Event { event, .. } = timeout(TIMEOUT, events.next()).await.unwrap().unwrap() {
+        if let StreamItem::Event { event, .. } =
+            timeout(TIMEOUT, events.next()).await.unwrap().unwrap()
+        {
             return event.event_type.as_str();
         }
     };

@@ -28,9 +28,9 @@ use super::{
 use crate::{
     queue::{JobId, JobState, RequestId, Token, WorkerId},
     wire::{
-        AccessToken, AddBatchRequest, AddBatchResponse, AddRequest, AddResponse, Beat,
-        CancelRequest, ClaimBatchResponse, ClaimRequest, ClaimResponse, CompleteRequest,
-        ElectionStatus, FailRequest, Freshness, GetResponse, Health, HeartbeatRequest,
+        AccessToken, AddBatchRequest, AddBatchResponse, AddRequest, AddResponse, CancelRequest,
+        ClaimBatchResponse, ClaimRequest, ClaimResponse, CompleteRequest, ElectionStatus,
+        FailRequest, Freshness, GetResponse, Health, HeartbeatItem, HeartbeatRequest,
         HeartbeatResponse, HistoryResponse, NodeStatus, PeersResponse, Ready, ReleaseRequest,
         SettleResponse, StartRequest, WAIT_MS_MAX, WorkStatus,
     },
@@ -208,7 +208,7 @@ impl Client {
     async fn heartbeat_of(
         &self,
         worker: Option<&WorkerId>,
-        items: impl Fn() -> Vec<Beat> + Send + Sync,
+        items: impl Fn() -> Vec<HeartbeatItem> + Send + Sync,
         wait_ms: Option<u64>,
     ) -> Result<Answer<HeartbeatResponse>, ClientError> {
         let render = |wait: Duration| {
@@ -225,10 +225,10 @@ impl Client {
     /// this again and again while the worker holds jobs, because the connection also shows the servers that the worker
     /// lives. Waits for half a minute at most. Servers of release 0.2 don't support this; they are asked only once a
     /// minute.
-    pub async fn news(
+    pub async fn wait_for_changes(
         &self,
         worker: &WorkerId,
-        items: Vec<Beat>,
+        items: Vec<HeartbeatItem>,
         wait: Duration,
     ) -> Option<HeartbeatResponse> {
         self.try_news(worker, || items.clone(), wait).await.ok()
@@ -237,7 +237,7 @@ impl Client {
     pub(super) async fn try_news(
         &self,
         worker: &WorkerId,
-        items: impl Fn() -> Vec<Beat> + Send + Sync,
+        items: impl Fn() -> Vec<HeartbeatItem> + Send + Sync,
         wait: Duration,
     ) -> Result<HeartbeatResponse, ClientError> {
         let (wait, begun) = (wait.min(NEWS_WITHIN), Instant::now());

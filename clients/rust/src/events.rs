@@ -56,7 +56,7 @@ struct OpenStream {
 
 /// A message from a stream of events.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Told {
+pub enum StreamItem {
     /// The stream is now connected to this server.
     Listening {
         /// Its base URL.
@@ -113,7 +113,7 @@ impl Events {
     /// # Errors
     /// [`ClientError`] if the request is refused, or if no server has responded for as long as a call may take
     /// ([`Options::timeout`]; for the first connection, [`Options::patience`]).
-    pub async fn next(&mut self) -> Result<Told, ClientError> {
+    pub async fn next(&mut self) -> Result<StreamItem, ClientError> {
         loop {
             let Some(open) = &mut self.open else { return self.listen().await };
             match open.block().await {
@@ -139,7 +139,7 @@ impl Events {
         self.wanted.after.as_deref()
     }
 
-    async fn listen(&mut self) -> Result<Told, ClientError> {
+    async fn listen(&mut self) -> Result<StreamItem, ClientError> {
         let path = self.wanted.path();
         let timeout = match self.listened_at {
             None => self.options.patience,
@@ -166,7 +166,7 @@ impl Events {
                         blocks: VecDeque::new(),
                     });
                     self.listened_at = Some(Instant::now());
-                    return Ok(Told::Listening { address: address.to_string() });
+                    return Ok(StreamItem::Listening { address: address.to_string() });
                 }
                 Err(error) => {
                     let is_over = self.lost_at.elapsed() >= timeout;
@@ -186,13 +186,13 @@ impl Events {
         addresses.rotate_left(index);
     }
 
-    fn lose(&mut self, reason: String) -> Told {
+    fn lose(&mut self, reason: String) -> StreamItem {
         self.open = None;
         self.lost_at = Instant::now();
         let address = self.options.addresses[0].to_string();
         // The server that was just lost is asked last.
         self.options.addresses.rotate_left(1);
-        Told::Lost { address, reason }
+        StreamItem::Lost { address, reason }
     }
 }
 
@@ -203,9 +203,9 @@ enum StreamError {
 }
 
 impl OpenStream {
-    fn told(&self, json: String) -> Result<Told, ClientError> {
+    fn told(&self, json: String) -> Result<StreamItem, ClientError> {
         match serde_json::from_str(&json) {
-            Ok(event) => Ok(Told::Event { event: Box::new(event), json }),
+            Ok(event) => Ok(StreamItem::Event { event: Box::new(event), json }),
             Err(error) => {
                 let address = self.download.shown_address();
                 Err(ClientError::BadAnswer { address, reason: error.to_string() })
@@ -342,9 +342,11 @@ mod tests {
             access_token: None,
         });
         let mut events = client.events(EventsRequest::default());
-        let told = |address: &Uri| Told::Listening { address: address.to_string() };
+        let told = |address: &Uri| StreamItem::Listening { address: address.to_string() };
         assert_eq!(events.next().await.unwrap(), told(&first.1));
-        let Told::Lost { address, reason } = events.next().await.unwrap() else { panic!("lost") };
+        let StreamItem::Lost { address, reason } = events.next().await.unwrap() else {
+            panic!("lost")
+        };
         assert_eq!(address, first.1.to_string());
         assert!(reason.contains("does not answer at all"), "{reason}");
         assert_eq!(events.next().await.unwrap(), told(&second.1));
@@ -377,7 +379,7 @@ mod tests {
             access_token: None,
         });
         let told = client.events(EventsRequest::default()).next().await.unwrap();
-        assert_eq!(told, Told::Listening { address: address.to_string() });
+        assert_eq!(told, StreamItem::Listening { address: address.to_string() });
         drop(serving.await.unwrap());
     }
 

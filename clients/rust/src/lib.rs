@@ -57,7 +57,7 @@ pub use dialer::Dialer;
 pub use download::Download;
 pub use environment::InvalidEnvironment;
 pub use error::ClientError;
-pub use events::{Events, EventsRequest, Told};
+pub use events::{Events, EventsRequest, StreamItem};
 pub use leases::{HeartbeatStatus, Lease, Leases, Lost};
 pub use list::ListRequest;
 pub use names::{known_hosts_variable, resolve_names};

@@ -372,7 +372,7 @@ export type GetResponse = {
 
 export type GroupName = string;
 
-export type Has = (number | string | Array<string>);
+export type Resource = (number | string | Array<string>);
 
 export type Job = {
   added_at_ms?: number;
@@ -559,7 +559,7 @@ export type NodeStatus = {
   summary?: string;
   swim?: Swim;
   term: number;
-  troubles?: Array<Trouble>;
+  troubles?: Array<Problem>;
   uptime_ms: number;
   version: string;
   voters: Array<string>;
@@ -1009,7 +1009,7 @@ export type TransferResponse = {
   term: number;
 };
 
-export type Trouble = {
+export type Problem = {
   code: string;
   headline?: string;
   mend: string;
@@ -1103,7 +1103,7 @@ export type WorkStatus = {
 export type WorkType = string;
 
 export type Worker = {
-  capacity?: Record<string, Has>;
+  capacity?: Record<string, Resource>;
   concurrency?: number;
   down?: boolean;
   draining: boolean;
@@ -1128,7 +1128,7 @@ export type WorkerOperated = {
 };
 
 export type WorkerResponse = {
-  capacity?: Record<string, Has>;
+  capacity?: Record<string, Resource>;
   concurrency?: number;
   down?: boolean;
   draining: boolean;

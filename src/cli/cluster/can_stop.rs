@@ -27,7 +27,7 @@ use crate::{
     client::{Client, ClientError},
     config,
     node::ProblemCode,
-    wire::{Code, Follower, LeaseStatus, ServerFitness, Trouble},
+    wire::{Code, Follower, LeaseStatus, Problem, ServerFitness},
 };
 
 /// How long the voters may take to acknowledge a new request of the leader, and to copy the committed entries.
@@ -118,7 +118,7 @@ struct ServerView {
     name: String,
     /// The names of the voters and learners.
     members: Vec<String>,
-    problems: Vec<Trouble>,
+    problems: Vec<Problem>,
     is_ready: bool,
     /// The reports of the servers that this server has asked, by their names.
     fitness: BTreeMap<String, ServerFitness>,
@@ -336,7 +336,7 @@ fn obstacle(
         return Some(obstacle);
     }
     let problem = views.iter().find_map(|view| {
-        view.problems.iter().find(|Trouble { code, subject, .. }| {
+        view.problems.iter().find(|Problem { code, subject, .. }| {
             let is = |known: ProblemCode| code == known.as_str();
             // The remaining voters must also reach each other, and agree. A server that is cut off can't judge that.
             let is_between_voters = (is(ProblemCode::VoterLagging) && subject == name)

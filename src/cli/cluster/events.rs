@@ -13,7 +13,7 @@ use crate::{
         },
         session::Session,
     },
-    client::{EventsRequest, Told},
+    client::{EventsRequest, StreamItem},
     config::Format,
     queue::{JobId, QueueName},
     wire::{AuditedCall, Event, EventType},
@@ -57,17 +57,17 @@ impl EventsArgs {
         let mut shown = 0;
         loop {
             match events.next().await? {
-                Told::Listening { address } if has_lost => {
+                StreamItem::Listening { address } if has_lost => {
                     let address = session.credentials.with_scheme(&address);
                     print_stderr(&format!("note: now listening to {address}\n"));
                 }
-                Told::Listening { .. } => {}
-                Told::Lost { address, reason } => {
+                StreamItem::Listening { .. } => {}
+                StreamItem::Lost { address, reason } => {
                     let address = session.credentials.with_scheme(&address);
                     print_stderr(&format!("note: lost the connection to {address}: {reason}\n"));
                     has_lost = true;
                 }
-                Told::Event { event, json } => {
+                StreamItem::Event { event, json } => {
                     let line = line(session.style.format, &event, json);
                     let reader = print_to_reader(&line).map_err(|error| cannot_print(&error))?;
                     shown += 1;

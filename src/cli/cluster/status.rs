@@ -14,7 +14,7 @@ use crate::{
     },
     client::{Answer, Client, ClientError},
     queue::JobState,
-    wire::{NodeStatus, Trouble},
+    wire::{NodeStatus, Problem},
 };
 
 /// Show problems and how to fix them, the state of the server that responds, and job counts.
@@ -158,7 +158,7 @@ fn report(response: &Answer<NodeStatus>) -> CommandOutput {
     }
 }
 
-fn troubles(status: &NodeStatus) -> &[Trouble] {
+fn troubles(status: &NodeStatus) -> &[Problem] {
     status.troubles.as_deref().unwrap_or_default()
 }
 
@@ -183,8 +183,8 @@ fn problems(status: &NodeStatus) -> Vec<Vec<Cell>> {
 }
 
 /// Formats a problem as `trouble CODE SUBJECT TEXT`, with `-` if it isn't about a single node or queue.
-fn in_a_line(trouble: &Trouble) -> String {
-    let Trouble { code, subject, text, .. } = trouble;
+fn in_a_line(trouble: &Problem) -> String {
+    let Problem { code, subject, text, .. } = trouble;
     let subject = if subject.is_empty() { "-" } else { subject };
     format!("trouble {code} {subject} {text}")
 }

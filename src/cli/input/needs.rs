@@ -2,7 +2,7 @@
 
 use crate::{
     node::{MemoryMeter as _, SystemMemoryMeter},
-    wire::{Capacity, Has, Need, Needs},
+    wire::{Capacity, Need, Needs, Resource},
 };
 
 /// Reads `cores=4` or `gpu=a100`: a whole number is an amount.
@@ -13,14 +13,14 @@ pub(crate) fn need(text: &str) -> Result<(String, Need), String> {
 }
 
 /// Reads one part of a capacity: a given value, or a name whose value is measured.
-pub(crate) fn has(text: &str) -> Result<(String, Has), String> {
+pub(crate) fn has(text: &str) -> Result<(String, Resource), String> {
     let Some((name, value)) = text.split_once('=') else { return measured(text) };
-    let has = value.parse().map_or_else(|_| Has::Kind(value.to_owned()), Has::Amount);
+    let has = value.parse().map_or_else(|_| Resource::Kind(value.to_owned()), Resource::Amount);
     Ok((name.to_owned(), has))
 }
 
 /// Measures a resource of this machine.
-fn measured(name: &str) -> Result<(String, Has), String> {
+fn measured(name: &str) -> Result<(String, Resource), String> {
     let amount = match name {
         "cores" => {
             let cores = std::thread::available_parallelism().map_err(|error| error.to_string())?;
@@ -38,7 +38,7 @@ fn measured(name: &str) -> Result<(String, Has), String> {
             ));
         }
     };
-    Ok((name.to_owned(), Has::Amount(amount)))
+    Ok((name.to_owned(), Resource::Amount(amount)))
 }
 
 /// Combines the `--need` options.
@@ -47,14 +47,16 @@ pub(crate) fn needs(given: Vec<(String, Need)>) -> Needs {
 }
 
 /// Combines the `--capacity` options. A repeated name adds another text.
-pub(crate) fn capacity(given: Vec<(String, Has)>) -> Capacity {
+pub(crate) fn capacity(given: Vec<(String, Resource)>) -> Capacity {
     let mut capacity = Capacity::new();
     for (name, has) in given {
         let has = match (capacity.remove(&name), has) {
-            (Some(Has::Kind(first)), Has::Kind(second)) => Has::Kinds(vec![first, second]),
-            (Some(Has::Kinds(mut kinds)), Has::Kind(kind)) => {
+            (Some(Resource::Kind(first)), Resource::Kind(second)) => {
+                Resource::Kinds(vec![first, second])
+            }
+            (Some(Resource::Kinds(mut kinds)), Resource::Kind(kind)) => {
                 kinds.push(kind);
-                Has::Kinds(kinds)
+                Resource::Kinds(kinds)
             }
             (_, has) => has,
         };
@@ -71,10 +73,13 @@ mod tests {
     fn a_capacity_is_given_or_measured() {
         let given = ["cores", "memory_mb", "vram_gb=24", "gpu=a100", "gpu=h100", "gpu=l4"];
         let capacity = capacity(given.map(|text| has(text).unwrap()).into());
-        assert!(matches!(capacity["cores"], Has::Amount(1..)));
-        assert!(matches!(capacity["memory_mb"], Has::Amount(100..)));
-        assert_eq!(capacity["vram_gb"], Has::Amount(24));
-        assert_eq!(capacity["gpu"], Has::Kinds(["a100", "h100", "l4"].map(str::to_owned).into()));
+        assert!(matches!(capacity["cores"], Resource::Amount(1..)));
+        assert!(matches!(capacity["memory_mb"], Resource::Amount(100..)));
+        assert_eq!(capacity["vram_gb"], Resource::Amount(24));
+        assert_eq!(
+            capacity["gpu"],
+            Resource::Kinds(["a100", "h100", "l4"].map(str::to_owned).into())
+        );
         assert!(has("gpu").unwrap_err().contains("gpu=NUMBER"));
     }
 

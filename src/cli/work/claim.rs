@@ -16,7 +16,7 @@ use crate::{
     },
     config,
     queue::{QueueName, WorkType, WorkerId},
-    wire::{ClaimRequest, Has, Work},
+    wire::{ClaimRequest, Resource, Work},
 };
 
 /// Claim jobs for a worker; prints `id token`, or exits with 8 if there are none.
@@ -45,7 +45,7 @@ pub(crate) struct ClaimArgs {
     /// Declare the worker's total resources, such as `cores=8,gpu=a100`. `cores` and `memory_mb` are measured if you
     /// give no value.
     #[arg(long, value_name = "NAME=VALUE,…", value_delimiter = ',', value_parser = needs::has)]
-    capacity: Vec<(String, Has)>,
+    capacity: Vec<(String, Resource)>,
     /// Set the rank, from 0 to 100; when several claims wait, the highest rank gets a job first [default: 0].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(0..=100))]
     rank: Option<u8>,

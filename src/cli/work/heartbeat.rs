@@ -14,7 +14,7 @@ use crate::{
     },
     client::Answer,
     config,
-    wire::{Beat, BeatStatus, HeartbeatRequest, HeartbeatResponse, RESULT_BYTES_MAX},
+    wire::{HeartbeatItem, HeartbeatRequest, HeartbeatResponse, HeartbeatStatus, RESULT_BYTES_MAX},
 };
 
 /// Extend the lease of a claimed job; exit code 4 if the lease was lost or the job was cancelled.
@@ -33,7 +33,7 @@ pub(crate) struct HeartbeatArgs {
 impl HeartbeatArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         let read = |given: String| input::json("--progress", &given, RESULT_BYTES_MAX);
-        let beat = Beat {
+        let beat = HeartbeatItem {
             work_id: self.holding.work_id,
             token: self.holding.token,
             lease_ms: self.lease.map(input::milliseconds),
@@ -46,13 +46,13 @@ impl HeartbeatArgs {
 }
 
 fn exit(response: &HeartbeatResponse) -> Exit {
-    let is_held = response.items.iter().all(|item| item.status == BeatStatus::Extended);
+    let is_held = response.items.iter().all(|item| item.status == HeartbeatStatus::Extended);
     if is_held { Exit::OK } else { Exit::CONFLICT }
 }
 
 fn report(response: &Answer<HeartbeatResponse>) -> CommandOutput {
     let items = &response.value.items;
-    let row = |item: &wire::Beaten| {
+    let row = |item: &wire::HeartbeatResult| {
         let left = item.lease_expires_in_ms.map_or_else(String::new, for_people);
         vec![item.work_id.as_str().into(), serde_name(&item.status).into(), left.into()]
     };

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::{
     client::Client,
     queue::WorkerId,
-    wire::{Beat, BeatStatus, GrantedWork, HeartbeatRequest},
+    wire::{GrantedWork, HeartbeatItem, HeartbeatRequest, HeartbeatStatus},
 };
 
 /// The longest time between two heartbeats, however long the lease: a cancelled command should learn of it
@@ -70,7 +70,7 @@ pub(super) async fn keep(
 ) -> LeaseEndReason {
     let beats = HeartbeatRequest {
         node_id: Some(worker.clone()),
-        items: vec![Beat {
+        items: vec![HeartbeatItem {
             work_id: work.work_id.clone(),
             token: work.token,
             lease_ms: None,
@@ -89,12 +89,12 @@ pub(super) async fn keep(
         };
         let first = response.map(|response| response.value.items.into_iter().next());
         match first {
-            Ok(Some(item)) if item.status == BeatStatus::Extended => {
+            Ok(Some(item)) if item.status == HeartbeatStatus::Extended => {
                 *term =
                     LeaseDeadline::from(sent, item.lease_expires_in_ms.unwrap_or(work.lease_ms));
                 next = term.next_beat();
             }
-            Ok(Some(item)) if item.status == BeatStatus::CancelRequested => {
+            Ok(Some(item)) if item.status == HeartbeatStatus::CancelRequested => {
                 return LeaseEndReason::Cancelled;
             }
             // No server responded: try again soon, until the lease ends.

@@ -33,7 +33,7 @@ use crate::{
     client::Client,
     config::{self, ClientConfig, ProcessEnvironment},
     queue::{QueueName, WorkType, WorkerId},
-    wire::{Has, Worker},
+    wire::{Resource, Worker},
     worker::{
         CommandWorker, JobHandler, OrphanReaper, Secrets, ShutdownMode, WorkerError, WorkerOptions,
         find,
@@ -113,7 +113,7 @@ pub(crate) struct WorkerArgs {
     /// Declare the total resources for the worker's jobs, such as `cores=8,gpu=a100`. `cores` and `memory_mb` are
     /// measured if you give no value.
     #[arg(long, value_name = "NAME=VALUE,…", value_delimiter = ',', value_parser = needs::has)]
-    capacity: Vec<(String, Has)>,
+    capacity: Vec<(String, Resource)>,
     /// Set the rank, from 0 to 100; when several workers wait, the highest rank gets a job first [default: 0].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(0..=100))]
     rank: Option<u8>,

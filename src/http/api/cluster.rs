@@ -185,8 +185,8 @@ fn archive(status: node::ArchiveStatus) -> wire::ArchiveStatus {
     }
 }
 
-fn trouble(trouble: node::Problem) -> wire::Trouble {
-    wire::Trouble {
+fn trouble(trouble: node::Problem) -> wire::Problem {
+    wire::Problem {
         code: trouble.code.as_str().to_owned(),
         severity: trouble.severity.as_str().to_owned(),
         subject: trouble.subject,

@@ -13,9 +13,10 @@ use crate::{
     node::{Consistency, LeaseWatch},
     queue::{AttemptMark, Command, Heartbeat, JobId, LeaseRef, Outcome, Retry, State},
     wire::{
-        AndClaim, AndNext, ApiError, BeatStatus, ClaimKind, ClaimRequest, CompleteBatchRequest,
-        CompleteBatchResponse, CompleteRequest, Done, HeartbeatRequest, HeartbeatResponse, Item,
-        ReleaseRequest, SettleResponse, WorkflowFailRequest, WorkflowStartRequest,
+        AndClaim, AndNext, ApiError, ClaimKind, ClaimRequest, CompleteBatchRequest,
+        CompleteBatchResponse, CompleteRequest, Done, HeartbeatRequest, HeartbeatResponse,
+        HeartbeatStatus, Item, ReleaseRequest, SettleResponse, WorkflowFailRequest,
+        WorkflowStartRequest,
     },
 };
 
@@ -58,7 +59,7 @@ async fn beat_and_wait(
     wait: Duration,
 ) -> Result<Reply, Failure> {
     let mut body = beat(call, heartbeat).await?;
-    let are_extended = body.items.iter().all(|item| item.status == BeatStatus::Extended);
+    let are_extended = body.items.iter().all(|item| item.status == HeartbeatStatus::Extended);
     let news = if are_extended { watch.news(wait).await } else { watch.seen() };
     body.lost = Some(news.lost.into_iter().map(present::beaten).collect());
     // This replica may be behind the leader, which has already extended the leases. Then the

@@ -65,11 +65,11 @@ pub(super) fn need((name, need): (String, wire::Need)) -> (Arc<str>, Need) {
     (name.into(), need)
 }
 
-fn has((name, has): (String, wire::Has)) -> (Arc<str>, Resource) {
+fn has((name, has): (String, wire::Resource)) -> (Arc<str>, Resource) {
     let has = match has {
-        wire::Has::Amount(amount) => Resource::Amount(amount),
-        wire::Has::Kind(kind) => Resource::Kinds([kind.into()].into()),
-        wire::Has::Kinds(kinds) => Resource::Kinds(kinds.into_iter().map(Arc::from).collect()),
+        wire::Resource::Amount(amount) => Resource::Amount(amount),
+        wire::Resource::Kind(kind) => Resource::Kinds([kind.into()].into()),
+        wire::Resource::Kinds(kinds) => Resource::Kinds(kinds.into_iter().map(Arc::from).collect()),
     };
     (name.into(), has)
 }

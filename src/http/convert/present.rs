@@ -148,15 +148,15 @@ pub(crate) fn heartbeat(response: CommandReply, rev: Rev) -> Option<HeartbeatRes
     Some(HeartbeatResponse { items, drain, lost: None, rev })
 }
 
-pub(crate) fn beaten(beaten: queue::HeartbeatResult) -> wire::Beaten {
+pub(crate) fn beaten(beaten: queue::HeartbeatResult) -> wire::HeartbeatResult {
     let (status, lease_expires_in_ms) = match beaten.status {
         HeartbeatItemStatus::Extended { lease_expires_in_ms } => {
-            (wire::BeatStatus::Extended, Some(lease_expires_in_ms))
+            (wire::HeartbeatStatus::Extended, Some(lease_expires_in_ms))
         }
-        HeartbeatItemStatus::Lost => (wire::BeatStatus::Lost, None),
-        HeartbeatItemStatus::CancelRequested => (wire::BeatStatus::CancelRequested, None),
+        HeartbeatItemStatus::Lost => (wire::HeartbeatStatus::Lost, None),
+        HeartbeatItemStatus::CancelRequested => (wire::HeartbeatStatus::CancelRequested, None),
     };
-    wire::Beaten { work_id: beaten.job, token: beaten.token, status, lease_expires_in_ms }
+    wire::HeartbeatResult { work_id: beaten.job, token: beaten.token, status, lease_expires_in_ms }
 }
 
 /// The result of an operation. Values that the operation doesn't have are absent.

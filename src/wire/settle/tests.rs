@@ -133,10 +133,10 @@ fn responses_have_the_contracts_shape() {
         SettleResponse { status: Done::Retrying, run_at_ms: Some(5), duplicate: true, ..first };
     let golden = r#"{"status":"retrying","work_id":"j","run_at_ms":5,"duplicate":true,"rev":9}"#;
     assert_eq!(text(&again), golden);
-    let beaten = Beaten {
+    let beaten = HeartbeatResult {
         work_id,
         token: Token(1),
-        status: BeatStatus::CancelRequested,
+        status: HeartbeatStatus::CancelRequested,
         lease_expires_in_ms: None,
     };
     assert_eq!(text(&beaten), r#"{"work_id":"j","token":1,"status":"cancel_requested"}"#);

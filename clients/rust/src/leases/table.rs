@@ -10,7 +10,10 @@ use super::{Lease, Lost};
 use crate::{
     calls::milliseconds,
     queue::{JobId, Token},
-    wire::{BATCH_ITEMS_MAX, Beat, BeatStatus, Beaten, GrantedWork, HeartbeatResponse},
+    wire::{
+        BATCH_ITEMS_MAX, GrantedWork, HeartbeatItem, HeartbeatResponse, HeartbeatResult,
+        HeartbeatStatus,
+    },
 };
 
 /// The longest time between two heartbeats, even with long leases. A server that can't send news only reports in its
@@ -63,9 +66,14 @@ impl LeaseEntry {
         self.ends_at.saturating_sub(Lease::MARGIN.min(self.length / 10))
     }
 
-    fn beat(&self, token: Token, extended_to: Duration, progress: Option<Box<RawValue>>) -> Beat {
+    fn beat(
+        &self,
+        token: Token,
+        extended_to: Duration,
+        progress: Option<Box<RawValue>>,
+    ) -> HeartbeatItem {
         let lease_ms = (extended_to > self.granted).then(|| milliseconds(extended_to));
-        Beat { work_id: self.work_id.clone(), token, lease_ms, progress }
+        HeartbeatItem { work_id: self.work_id.clone(), token, lease_ms, progress }
     }
 }
 
@@ -158,7 +166,7 @@ impl LeaseTable {
     }
 
     /// A heartbeat for each lease that is due now or soon.
-    pub(super) fn take_due(&mut self, now: Duration) -> Vec<Beat> {
+    pub(super) fn take_due(&mut self, now: Duration) -> Vec<HeartbeatItem> {
         self.beaten_at = now;
         let due = self
             .kept
@@ -175,7 +183,7 @@ impl LeaseTable {
 
     /// A heartbeat for each lease, for a call that waits for news. A job that was lost before the call ends it at once.
     /// The leases stay due, because the response to such a call may come too late to rely on.
-    pub(super) fn all(&self) -> Vec<Beat> {
+    pub(super) fn all(&self) -> Vec<HeartbeatItem> {
         let beat = |(token, kept): (&Token, &LeaseEntry)| kept.beat(*token, self.extended_to, None);
         self.kept.iter().take(BATCH_ITEMS_MAX).map(beat).collect()
     }
@@ -193,23 +201,23 @@ impl LeaseTable {
         }
     }
 
-    fn note_one(&mut self, beaten: &Beaten, asked: Duration) {
+    fn note_one(&mut self, beaten: &HeartbeatResult, asked: Duration) {
         let Some(kept) = self.kept.get_mut(&beaten.token) else { return };
         match beaten.status {
-            BeatStatus::Extended => {
+            HeartbeatStatus::Extended => {
                 let left = beaten.lease_expires_in_ms.map(Duration::from_millis);
                 let length = left.unwrap_or(kept.granted);
                 if asked + length > kept.ends_at {
                     (kept.length, kept.ends_at) = (length, asked + length);
                 }
             }
-            BeatStatus::Lost => self.lose(beaten.token, Lost::Taken),
-            BeatStatus::CancelRequested => self.lose(beaten.token, Lost::Cancelled),
+            HeartbeatStatus::Lost => self.lose(beaten.token, Lost::Taken),
+            HeartbeatStatus::CancelRequested => self.lose(beaten.token, Lost::Cancelled),
         }
     }
 
     /// Sends heartbeats again soon, because these failed. `is_unanswered`: the same heartbeats may succeed then.
-    pub(super) fn miss(&mut self, beats: Vec<Beat>, is_unanswered: bool, now: Duration) {
+    pub(super) fn miss(&mut self, beats: Vec<HeartbeatItem>, is_unanswered: bool, now: Duration) {
         for beat in beats {
             let Some(kept) = self.kept.get_mut(&beat.token) else { continue };
             if beat.progress.is_some() && !is_unanswered {
@@ -275,9 +283,10 @@ mod tests {
         }
     }
 
-    fn answer(token: u64, status: BeatStatus, left_ms: Option<u64>) -> HeartbeatResponse {
+    fn answer(token: u64, status: HeartbeatStatus, left_ms: Option<u64>) -> HeartbeatResponse {
         let work_id = JobId::parse("a").unwrap();
-        let item = Beaten { work_id, token: Token(token), status, lease_expires_in_ms: left_ms };
+        let item =
+            HeartbeatResult { work_id, token: Token(token), status, lease_expires_in_ms: left_ms };
         HeartbeatResponse { items: vec![item], drain: false, lost: None, rev: Rev(1) }
     }
 
@@ -294,7 +303,7 @@ mod tests {
     #[test]
     fn an_extended_lease_counts_from_before_the_request_that_extended_it() {
         let (mut table, _hears) = table(&[(1, 30_000)]);
-        table.note(&answer(1, BeatStatus::Extended, Some(30_000)), NOW + seconds(10));
+        table.note(&answer(1, HeartbeatStatus::Extended, Some(30_000)), NOW + seconds(10));
         assert_eq!(table.next_end(), Some(NOW + seconds(39)));
     }
 
@@ -312,9 +321,10 @@ mod tests {
 
     #[test]
     fn a_lost_or_cancelled_job_is_reported_and_another_token_is_ignored() {
-        for (status, why) in
-            [(BeatStatus::Lost, Lost::Taken), (BeatStatus::CancelRequested, Lost::Cancelled)]
-        {
+        for (status, why) in [
+            (HeartbeatStatus::Lost, Lost::Taken),
+            (HeartbeatStatus::CancelRequested, Lost::Cancelled),
+        ] {
             let (mut table, hears) = table(&[(1, 30_000)]);
             table.note(&answer(2, status, None), NOW);
             assert_eq!(*hears[0].borrow(), None);
@@ -380,7 +390,10 @@ mod tests {
     fn a_drained_worker_without_jobs_asks_whether_it_may_claim_again() {
         let (mut table, _hears) = table(&[]);
         assert_eq!(table.next_beat(), None);
-        table.note(&HeartbeatResponse { drain: true, ..answer(1, BeatStatus::Lost, None) }, NOW);
+        table.note(
+            &HeartbeatResponse { drain: true, ..answer(1, HeartbeatStatus::Lost, None) },
+            NOW,
+        );
         table.take_due(NOW);
         assert_eq!(table.next_beat(), Some(NOW + DRAINED_PAUSE));
         table.hold(&work((1, 3_000)), NOW);

@@ -10,7 +10,7 @@ use crate::{
     },
     client::Answer,
     queue::{JobState, QueueName},
-    wire::{ErrorGroup, NodeStatus, QueueStatus, Rates, RatesResponse, Trouble},
+    wire::{ErrorGroup, NodeStatus, Problem, QueueStatus, Rates, RatesResponse},
 };
 
 /// How many problems are shown with their remedies.
@@ -151,7 +151,7 @@ fn count(queue: &QueueStatus, state: JobState) -> u64 {
     queue.by_state.get(&state).copied().unwrap_or(0)
 }
 
-fn headline(trouble: &Trouble, now_ms: u64, paint: Colorizer) -> String {
+fn headline(trouble: &Problem, now_ms: u64, paint: Colorizer) -> String {
     let text = readable(trouble.headline.as_ref().unwrap_or(&trouble.text));
     let minutes = trouble.since_at_ms.map_or(0, |since| now_ms.saturating_sub(since) / 60_000);
     let since = match minutes {

@@ -346,9 +346,9 @@ fn newcomer(poller: &PollingWorker, now: WallMs) -> Worker {
 fn capacity(capacity: &Capacity) -> wire::Capacity {
     let shown = capacity.iter().map(|(name, has)| {
         let has = match has {
-            Resource::Amount(amount) => wire::Has::Amount(*amount),
+            Resource::Amount(amount) => wire::Resource::Amount(*amount),
             Resource::Kinds(kinds) => {
-                wire::Has::Kinds(kinds.iter().map(ToString::to_string).collect())
+                wire::Resource::Kinds(kinds.iter().map(ToString::to_string).collect())
             }
         };
         (name.to_string(), has)
