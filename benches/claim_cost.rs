@@ -410,7 +410,7 @@ fn dependency() -> JobId {
     JobId::parse("dependency").expect("an id")
 }
 
-/// Resource Callgrind do something: look at every instruction from here on, or write down a part.
+/// Has Callgrind do something: look at every instruction from here on, or write down a part.
 fn control(order: &str) {
     let this = std::process::id().to_string();
     let mut control = Process::new("callgrind_control");

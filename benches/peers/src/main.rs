@@ -1,4 +1,4 @@
-//! Resource RabbitMQ or NATS do what `queue bench` has `queue` do: jobs are added, claimed and completed, all at once, and
+//! Has RabbitMQ or NATS do what `queue bench` has `queue` do: jobs are added, claimed and completed, all at once, and
 //! what was added is then finished. `./run` beside this starts the servers.
 //!
 //! Adds are confirmed, and nobody waits for an acknowledgement. Either each caller has a connection of its own and is handed
