@@ -49,8 +49,6 @@ pub(super) struct RunState {
     pub(super) completed: Cell<u64>,
     /// The number of claims that got a response, except those in completions.
     pub(super) claims: Cell<u64>,
-    /// Whether completions also claim the next jobs.
-    completions_claim: Cell<bool>,
     /// The time at which the last job was added or completed.
     pub(super) last: Cell<Instant>,
     /// Notified when jobs are completed.
@@ -74,7 +72,6 @@ struct ClaimedJob<'a> {
 impl RunState {
     pub(super) fn new(plan: Plan, stop: CancellationToken) -> Self {
         let (begun, wall) = (Instant::now(), SystemTime::now().duration_since(UNIX_EPOCH));
-        let completions_claim = Cell::new(!plan.claims_apart);
         Self {
             dialer: plan.dialer(),
             plan,
@@ -85,7 +82,6 @@ impl RunState {
             added: Cell::new(0),
             completed: Cell::new(0),
             claims: Cell::new(0),
-            completions_claim,
             last: Cell::new(begun),
             progress: Notify::new(),
             stop,
@@ -121,11 +117,6 @@ impl RunState {
     ) -> Option<Bytes> {
         let (why, rest) = match connection.call(Method::POST, path, body).await {
             Ok((status, body)) if status.is_success() => return Some(body),
-            Ok((_, body)) if self.completions_claim.get() && refuses_next(&body) => {
-                // A server of an older version.
-                self.completions_claim.set(false);
-                return None;
-            }
             Ok((status, body)) => {
                 if let Ok(error) = serde_json::from_slice(&body) {
                     self.stop_if_denied(error);
@@ -274,16 +265,11 @@ pub(super) async fn consume(run_state: Rc<RunState>, number: usize) {
         }
         run_state.note_claimed(held.iter().map(|job| job.payload));
         let begun = Instant::now();
-        loop {
-            let next = Some(&*next).filter(|_| run_state.completions_claim.get());
-            let (path, body) = completion(&held, is_one, next);
-            if let Some(response) = run_state.ask(&mut connection, path, body).await {
-                run_state.note_completed(begun, completed(&response));
-                ended = next.map(|_| response);
-            } else if next.is_some() && !run_state.completions_claim.get() {
-                continue;
-            }
-            break;
+        let next = (!plan.claims_apart).then_some(&*next);
+        let (path, body) = completion(&held, is_one, next);
+        if let Some(response) = run_state.ask(&mut connection, path, body).await {
+            run_state.note_completed(begun, completed(&response));
+            ended = next.map(|_| response);
         }
     }
 }
@@ -311,12 +297,6 @@ fn completion(held: &[ClaimedJob<'_>], is_one: bool, next: Option<&str>) -> (&'s
             .expect("into a string");
     }
     ("/work/complete_batch", format!(r#"{{"items":[{items}]{next}}}"#))
-}
-
-/// Whether a server of an older version refused a completion because of `next`.
-fn refuses_next(response: &[u8]) -> bool {
-    serde_json::from_slice::<ApiError>(response)
-        .is_ok_and(|refusal| refusal.details.get("field") == Some(&"next".into()))
 }
 
 /// The number of completed jobs, according to the response to a completion.

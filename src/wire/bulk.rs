@@ -456,7 +456,7 @@ pub struct ErrorGroup {
     pub error: String,
     /// How many jobs have this error.
     pub count: u64,
-    /// How many of these jobs each queue has: the 20 queues with the most. Older versions don't have this field.
+    /// How many of these jobs each queue has: the 20 queues with the most.
     #[serde(default)]
     pub queues: BTreeMap<QueueName, u64>,
     /// The same for the jobs' types, which are the names of their tasks.
@@ -470,7 +470,7 @@ pub struct ErrorGroup {
     pub work_id: JobId,
     /// The complete error of that job.
     pub example: String,
-    /// A text that is true of all these jobs: their error, with `#` in place of the words that differ. Absent before release 0.7.
+    /// A text that is true of all these jobs: their error, with `#` in place of the words that differ.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
 }

@@ -245,7 +245,7 @@ pub struct GrantedWork {
     /// The user, tenant or campaign that the job belongs to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub share: Option<ShareName>,
-    /// The attempt's time limit in ms, if the job has one. No lease lasts beyond it. Since release 0.6.
+    /// The attempt's time limit in ms, if the job has one. No lease lasts beyond it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run_max_ms: Option<u64>,
     /// With `dependencies` in the claim: the jobs in `depends_on`.

@@ -101,26 +101,19 @@ pub struct NodeStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub swim: Option<Swim>,
     /// The server's archive of finished jobs.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub archive: Option<ArchiveStatus>,
-    /// The `headline` of the first problem; if there is none, usually `All is well`. Older versions don't have this field.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub headline: Option<String>,
-    /// The voters and the leader in one line, as human-readable text. Older versions don't have this field.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub summary: Option<String>,
-    /// The scopes that the caller has at this server, from where it calls. A call requires one of its `x-scopes`. Older
-    /// versions don't have this field.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<Vec<Scope>>")]
-    pub scopes: Option<Vec<String>>,
+    pub archive: ArchiveStatus,
+    /// The `headline` of the first problem; if there is none, usually `All is well`.
+    pub headline: String,
+    /// The voters and the leader in one line, as human-readable text.
+    pub summary: String,
+    /// The scopes that the caller has at this server, from where it calls. A call requires one of its `x-scopes`.
+    #[schemars(with = "Vec<Scope>")]
+    pub scopes: Vec<String>,
     /// All problems that this server has detected, the most severe first. Within a severity, problems that began or
-    /// grew in the last ten minutes come first. Older versions don't have this field.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub troubles: Option<Vec<Problem>>,
-    /// The version of the log that the cluster uses. Older versions don't have this field.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub log_version: Option<LogVersion>,
+    /// grew in the last ten minutes come first.
+    pub troubles: Vec<Problem>,
+    /// The version of the log that the cluster uses.
+    pub log_version: LogVersion,
     /// Who may use this server without an access token, as human-readable text: everyone who reaches an address. Absent
     /// if only its own machine can, or nobody.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -145,9 +138,9 @@ pub struct LogVersion {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Problem {
     /// The kind of problem: `log_failed`, `replicas_differ`, `two_clusters`, `stalled`, `no_cluster`,
-    /// `alone_by_mistake`, `no_vote`, `no_leader`, `disk_short`, `memory_short`, `connections_full`, `payload_damaged`,
-    /// `voter_lagging`, `memory_filling`, `disk_filling`, `overloaded`, `disk_slow`, `clock_off`, `leaders_lost`, `dns_failing`,
-    /// `gossip_unreadable`, `gossip_blocked`,
+    /// `alone_by_mistake`, `no_vote`, `no_leader`, `log_outdated`, `disk_short`, `memory_short`, `connections_full`,
+    /// `payload_damaged`, `voter_lagging`, `memory_filling`, `disk_filling`, `overloaded`, `disk_slow`, `clock_off`,
+    /// `leaders_lost`, `dns_failing`, `gossip_unreadable`, `gossip_blocked`,
     /// `token_expiring`, `settings_unusable`, `certificate_unusable`, `certificate_expiring`, `key_changing`,
     /// `log_unverified`, `jobs_failing`, `queue_unattended`, `queue_misconfigured`, `schedule_late`, `dead_letters` or
     /// `archive_off`. There may be more.
@@ -156,11 +149,10 @@ pub struct Problem {
     pub severity: String,
     /// The affected server or queue; empty if there are several.
     pub subject: String,
-    /// What is wrong, in at most 80 characters and without a full stop. Older versions don't have this field.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub headline: Option<String>,
-    /// When the problem began, in ms since the Unix epoch. For a server's problems: when this server first saw it. Older
-    /// versions don't have this field.
+    /// What is wrong, in at most 80 characters and without a full stop.
+    pub headline: String,
+    /// When the problem began, in ms since the Unix epoch. For a server's problems: when this server first saw it.
+    /// Absent if the time is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since_at_ms: Option<u64>,
     /// What is wrong, as human-readable text.
@@ -303,7 +295,7 @@ pub struct Follower {
     /// The age of the newest request that the server has acknowledged, in ms. 0 for the leader itself; `null` if the server
     /// has acknowledged none in this term.
     pub acknowledged_ms_ago: Option<u64>,
-    /// With `fitness=true`: the server's own report. Absent if the server doesn't respond, or runs an older release.
+    /// With `fitness=true`: the server's own report. Absent if the server doesn't respond.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fitness: Option<ServerFitness>,
 }

@@ -113,7 +113,7 @@ impl ListForm {
         Self { brief: true, ..self }
     }
 
-    /// Like [`ListForm::brief`], with the start of each payload. Servers of release 0.5 refuse it.
+    /// Like [`ListForm::brief`], with the start of each payload.
     #[must_use]
     pub const fn preview(self) -> Self {
         Self { brief: true, preview: true, ..self }

@@ -321,7 +321,7 @@ pub struct Queue {
     /// How many jobs workers hold.
     pub leased: u64,
     /// How many jobs could run at once, for autoscalers: the leased jobs and those that could start within a second, at most
-    /// `max_leased`. It is at least 1 while only a rate limit holds jobs back. Servers before 0.6 omit it.
+    /// `max_leased`. It is at least 1 while only a rate limit holds jobs back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub demand: Option<u64>,
     /// How many jobs are in each state; states without jobs are absent.

@@ -99,7 +99,6 @@ impl GetQuery {
 
 /// The query of `GET /admin/backup`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, JsonSchema)]
-#[non_exhaustive]
 pub struct BackupQuery {
     /// Whether the response includes all acknowledged changes (`linearizable`) or may be older (`stale`). Default:
     /// `linearizable`.

@@ -286,7 +286,7 @@ pub struct SavedResponse {
     #[schemars(with = "Option<Vec<Vec<String>>>")]
     pub order: Option<Vec<(OutcomeKind, StepName)>>,
     /// With `workflow`, in the form of `order`: the steps and waits that a strict workflow need not call. They are the signals that
-    /// it hasn't waited for yet, and what followed a failure that a retry with `only` has forgotten. Absent before release 0.7.
+    /// it hasn't waited for yet, and what followed a failure that a retry with `only` has forgotten.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<Vec<Vec<String>>>")]
     pub optional: Option<Vec<(OutcomeKind, StepName)>>,

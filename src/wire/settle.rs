@@ -157,7 +157,7 @@ pub struct FailRequest {
     #[schemars(with = "Option<DurationMs>", extend("maximum" = DELAY_MS_MAX))]
     pub retry_in_ms: Option<u64>,
     /// Raises the job's `backoff` to this time, but to no more than half the time that its maximum age leaves. `retry_in_ms`
-    /// overrides it. Since release 0.5.
+    /// overrides it.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<DurationMs>", extend("maximum" = DELAY_MS_MAX))]
     pub min_backoff_ms: Option<u64>,

@@ -199,8 +199,7 @@ impl CircuitBreaker {
         share.forget_at = share.forget_at.max(job.forget_at);
         if is_lost || is_own_fault || got_no_response && queue.only_job.is_some() {
             job.counted_at = now;
-            let delays =
-                FailureDelays { min_backoff: Some(delay), retry_in: None, pause_share: pause };
+            let delays = FailureDelays { min_backoff: Some(delay), pause_share: pause };
             return Settlement::Fail(error, delays);
         }
         Settlement::Postpone { delay, pause_share: pause, why: error }

@@ -30,7 +30,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const GATHER: Duration = Duration::from_millis(200);
 /// The pause after a server has dropped output. Sending on at once would only use up its CPU.
 const DROPPED_PAUSE: Duration = Duration::from_millis(100);
-/// The pause after the servers have refused a request, as those of release 0.4 do.
+/// The pause after the servers have refused a request.
 const REFUSED_PAUSE: Duration = Duration::from_secs(10);
 /// How long a worker that ends tries to send the rest.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);

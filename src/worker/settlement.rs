@@ -73,8 +73,6 @@ pub(super) struct ScriptFailure {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct FailureDelays {
     pub(super) min_backoff: Option<Duration>,
-    /// Replaces `min_backoff` for servers up to 0.4.
-    pub(super) retry_in: Option<Duration>,
     pub(super) pause_share: Option<Duration>,
 }
 
@@ -171,15 +169,9 @@ impl Settlement {
                     remark: Diagnostics { note, ..remark.clone() },
                 })
             }
-            Self::Fail(said, delays) if delays.min_backoff.is_some() => Some(Self::Fail(
-                said.clone(),
-                FailureDelays { retry_in: delays.min_backoff, min_backoff: None, ..*delays },
-            )),
             Self::Fail(said, delays) => plainer(said).map(|said| Self::Fail(said, *delays)),
-            // Servers up to 0.5 don't know `interrupted`.
-            Self::FailScript(failure) if failure.is_interrupted => {
-                Some(Self::fail(failure.error.clone()))
-            }
+            Self::FailScript(failure) => plainer(&failure.error)
+                .map(|error| Self::FailScript(ScriptFailure { error, ..failure.clone() })),
             Self::FailForGood(said) => plainer(said).map(Self::FailForGood),
             _ => None,
         }
@@ -252,7 +244,7 @@ impl Settlement {
                     token,
                     error: Some(error.clone()),
                     retry: matches!(self, Self::FailForGood(_)).then_some(false),
-                    retry_in_ms: delays.retry_in.and_then(milliseconds),
+                    retry_in_ms: None,
                     min_backoff_ms: delays.min_backoff.and_then(milliseconds),
                     pause_share_ms: delays.pause_share.and_then(milliseconds),
                 };

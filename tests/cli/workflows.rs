@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use quorate::wire::ApiError;
+use quorate::wire::{ApiError, Code};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -287,13 +287,13 @@ fn unsaved_outcomes_are_saved_before_a_release_or_else_fail_the_job() {
 
 #[test]
 #[ignore = "slow"]
-fn a_workflow_does_not_start_on_an_older_server() {
+fn a_workflow_does_not_start_if_its_steps_cannot_be_read() {
     let (user, server) = user_with_job();
     let address = proxy(&server, |request| {
-        request.contains("workflow=true").then(|| ApiError::invalid("workflow", "is unknown"))
+        request.contains("workflow=true").then(|| ApiError::new(Code::Forbidden, "No."))
     });
     let _worker = worker(&user, &["--workflow", "--addr", &address], "touch ran");
-    until_written(&user, "log", "upgrade all servers");
+    until_written(&user, "log", "can't read the job's saved steps");
     job_when(&user, "scheduled");
     assert!(!user.path("ran").exists());
 }

@@ -19,18 +19,17 @@ use ulid::Ulid;
 
 use super::{
     ClientError, Download, Options,
-    next::SeparateClaimsUntil,
-    share_pause::WarnOnce,
     transport::{Call, PreparedRequest, RetryPolicy, Transport},
     trust::Trust,
     unique::{ensure_payload, with_payloads},
+    warnings::WarningHandler,
 };
 use crate::{
     queue::{JobId, JobState, RequestId, Token, WorkerId},
     wire::{
-        AccessToken, AddBatchRequest, AddBatchResponse, AddRequest, AddResponse, CancelRequest,
-        ClaimBatchResponse, ClaimRequest, ClaimResponse, CompleteRequest, ElectionStatus,
-        FailRequest, Freshness, GetResponse, Health, HeartbeatItem, HeartbeatRequest,
+        AccessToken, AddBatchRequest, AddBatchResponse, AddRequest, AddResponse, BackupQuery,
+        CancelRequest, ClaimBatchResponse, ClaimRequest, ClaimResponse, CompleteRequest,
+        ElectionStatus, FailRequest, GetResponse, Health, HeartbeatItem, HeartbeatRequest,
         HeartbeatResponse, HistoryResponse, NodeStatus, PeersResponse, Ready, ReleaseRequest,
         SettleResponse, StartRequest, WAIT_MS_MAX, WorkStatus,
     },
@@ -54,8 +53,7 @@ const POLL_PAUSE: Duration = Duration::from_millis(20);
 #[derive(Debug, Clone)]
 pub struct Client {
     pub(super) transport: Transport,
-    pub(super) separate_claims: SeparateClaimsUntil,
-    pub(super) warning: WarnOnce,
+    pub(super) warning_handler: WarningHandler,
     /// Has a receiver for each job that is being released, because it reached no claimant.
     pub(super) releasing: watch::Sender<()>,
     /// Lets one wait for a job at a time use short polls, so that many waits add no load.
@@ -90,8 +88,7 @@ impl Client {
         let transport = Transport::new(options, trust);
         Self {
             transport,
-            separate_claims: SeparateClaimsUntil::default(),
-            warning: WarnOnce::default(),
+            warning_handler: WarningHandler::default(),
             releasing: watch::Sender::default(),
             short_polls: Arc::new(Semaphore::new(1)),
         }
@@ -223,8 +220,7 @@ impl Client {
 
     /// Extends leases, and waits until the worker loses a job or is drained. `None` if no server responded. Call
     /// this again and again while the worker holds jobs, because the connection also shows the servers that the worker
-    /// lives. Waits for half a minute at most. Servers of release 0.2 don't support this; they are asked only once a
-    /// minute.
+    /// lives. Waits for half a minute at most.
     pub async fn wait_for_changes(
         &self,
         worker: &WorkerId,
@@ -267,69 +263,35 @@ impl Client {
         self.post("/work/complete", &with_payloads(request)).await
     }
 
-    /// Reports that an attempt has failed. If the cluster can't pause shares yet, it does so without `pause_share_ms`, and
-    /// [warns](Client::on_warning).
+    /// Reports that an attempt has failed.
     pub async fn fail(&self, request: &FailRequest) -> Result<Answer<SettleResponse>, ClientError> {
-        let send = |request: FailRequest| async move { self.post("/work/fail", &request).await };
-        self.pausing_if_possible(request, send).await
+        self.post("/work/fail", request).await
     }
 
-    /// Opens a copy of the whole queue, from `GET /admin/backup`. The caller must check the copy.
-    pub async fn backup(&self, freshness: Freshness) -> Result<Download, ClientError> {
-        let path = format!("/admin/backup?consistency={}", freshness.as_str());
+    /// Opens a copy of the whole queue, from `GET /admin/backup`. The caller must check the copy. With `confirm`, the backup counts
+    /// in the server's metrics only after [`Client::confirm_backup`].
+    pub async fn backup(&self, query: &BackupQuery) -> Result<Download, ClientError> {
+        let BackupQuery { freshness, skip_damaged, confirm } = query;
+        let consistency = freshness.as_str();
+        let path = format!(
+            "/admin/backup?consistency={consistency}&skip_damaged={skip_damaged}&confirm={confirm}"
+        );
         self.transport.open(&path).await
     }
 
-    /// Like [`Client::backup`], but leaves out damaged payloads that have no good copy. Servers up to 0.4 refuse the call.
-    pub async fn backup_skipping_damaged(
-        &self,
-        freshness: Freshness,
-    ) -> Result<Download, ClientError> {
-        let path = format!("/admin/backup?consistency={}&skip_damaged=true", freshness.as_str());
-        self.transport.open(&path).await
-    }
-
-    /// Opens a backup that counts in the server's metrics only after [`Client::confirm_backup`]. Servers up to 0.5 count nothing.
-    pub async fn backup_to_confirm(
-        &self,
-        freshness: Freshness,
-        skips_damaged: bool,
-    ) -> Result<Download, ClientError> {
-        let skip = if skips_damaged { "&skip_damaged=true" } else { "" };
-        let path = format!("/admin/backup?consistency={}{skip}", freshness.as_str());
-        match self.transport.open(&format!("{path}&confirm=true")).await {
-            Err(ClientError::Api(refusal)) if refusal.code == wire::Code::InvalidArgument => {
-                self.transport.open(&path).await
-            }
-            opened => opened,
-        }
-    }
-
-    /// Reports that the last backup is stored. Servers up to 0.5 respond with `not_found`.
+    /// Reports that the last backup is stored.
     pub async fn confirm_backup(&self) -> Result<Answer<wire::ConfirmBackupResponse>, ClientError> {
         let render =
             |_| PreparedRequest { path: "/admin/backup/confirm".into(), body: Bytes::new() };
         self.once(Method::POST, Duration::ZERO, RetryPolicy::OneRound, &render).await
     }
 
-    /// Releases a job to its queue. Its attempt doesn't count. Treats `pause_share_ms` like [`Client::fail`].
+    /// Releases a job to its queue. Its attempt doesn't count.
     pub async fn release(
         &self,
         request: &ReleaseRequest,
     ) -> Result<Answer<SettleResponse>, ClientError> {
-        let send = |request: ReleaseRequest| async move {
-            let plain = ReleaseRequest { reason: None, unstarted: false, ..request.clone() };
-            match self.post("/work/release", &request).await {
-                // Servers up to 0.4 know neither field.
-                Err(ClientError::Api(refusal))
-                    if refusal.code == wire::Code::InvalidArgument && plain != request =>
-                {
-                    self.post("/work/release", &plain).await
-                }
-                response => response,
-            }
-        };
-        self.pausing_if_possible(request, send).await
+        self.post("/work/release", request).await
     }
 
     /// Cancels a job.

@@ -10,9 +10,9 @@ use serde_json::{Map, Value, json, value::to_raw_value};
 
 use crate::{
     ClientError, Coalescing, Leases, Lost,
-    queue::{JobId, QueueName, Token, WorkerId},
+    queue::{JobId, QueueName, WorkerId},
     scripted::{Reply, Server, closed_client_of},
-    wire::{AddRequest, Applied, ClaimRequest, ReleaseRequest, Work},
+    wire::{AddRequest, Applied, ClaimRequest, Work},
 };
 
 #[tokio::test]
@@ -76,11 +76,6 @@ async fn play(name: &str, script: &Value) {
         let same: Vec<_> = asked.iter().map(|(_, body)| body.pointer(&place)).collect();
         assert!(same[0].is_some() && same.iter().all(|it| *it == same[0]), "{name}: {same:?}");
     }
-    if let Some(field) = script["only_first_has"].as_str() {
-        for (place, (_, body)) in asked.iter().enumerate() {
-            assert_eq!(body.get(field).is_some(), place == 0, "{name}: {asked:?}");
-        }
-    }
 }
 
 fn reply(step: &Value) -> Reply {
@@ -109,17 +104,6 @@ async fn make(client: &Coalescing, does: &Value) -> Result<Map<String, Value>, C
         };
         let added = client.add(job).await?;
         json!({"id": added.work_id, "is_duplicate": added.duplicate})
-    } else if does["call"] == "release" {
-        let release = ReleaseRequest {
-            reason: None,
-            unstarted: false,
-            work_id: JobId::parse(does["id"].as_str().unwrap()).unwrap(),
-            token: Token(does["token"].as_u64().unwrap()),
-            delay_ms: does["delay_ms"].as_u64(),
-            pause_share_ms: does["pause_share_ms"].as_u64(),
-        };
-        client.client().release(&release).await?;
-        json!({})
     } else {
         let worker = WorkerId::parse("w").unwrap();
         let claim = ClaimRequest {

@@ -39,7 +39,6 @@ mod saved;
 #[cfg(test)]
 mod scripted;
 mod servers;
-mod share_pause;
 mod shared_claims;
 mod statistics;
 mod task;
@@ -49,6 +48,7 @@ mod transport;
 mod trust;
 mod unique;
 mod voters;
+mod warnings;
 mod worker;
 
 pub use calls::{Answer, Client, fresh_job_id, fresh_request_id, is_terminal};

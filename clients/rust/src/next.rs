@@ -1,12 +1,6 @@
 //! Ends a job and claims the worker's next job in one request.
 
-use std::{
-    sync::{Arc, Mutex, MutexGuard},
-    time::Duration,
-};
-
 use serde::{Serialize, de::DeserializeOwned};
-use tokio::time::Instant;
 
 use crate::{
     Client, ClientError,
@@ -14,19 +8,6 @@ use crate::{
     unique::with_payloads,
     wire::{AndClaim, AndNext, ClaimRequest, CompleteRequest, FailRequest, SettleResponse, Work},
 };
-
-/// How long a client makes separate claims after an older server has refused a request with `next`.
-const SEPARATE_FOR: Duration = Duration::from_mins(5);
-
-/// The time until which the client makes separate claims. Clones share it.
-#[derive(Debug, Clone, Default)]
-pub(super) struct SeparateClaimsUntil(Arc<Mutex<Option<Instant>>>);
-
-impl SeparateClaimsUntil {
-    fn until(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.0.lock().expect("no holder of this lock panics")
-    }
-}
 
 impl Client {
     /// Finishes a job, and claims the worker's next job in the same step. `None` if there was no job: then
@@ -49,17 +30,12 @@ impl Client {
     pub async fn fail_and_claim(
         &self,
         request: &FailRequest,
-        mut claim: ClaimRequest,
+        claim: ClaimRequest,
     ) -> Result<(SettleResponse, Option<Work>), ClientError> {
-        claim.request_id.get_or_insert_with(fresh_request_id);
-        let send = |request: FailRequest| {
-            let claim = claim.clone();
-            async move { self.end_and_claim("/work/fail", &request, claim).await }
-        };
-        self.pausing_if_possible(request, send).await
+        self.end_and_claim("/work/fail", request, claim).await
     }
 
-    /// Sends a request that ends jobs, with a claim. If an older server refuses that, sends the request alone.
+    /// Sends a request that ends jobs, with a claim.
     pub(super) async fn end_and_claim<Answer, Jobs>(
         &self,
         path: &str,
@@ -72,18 +48,9 @@ impl Client {
     {
         claim.wait_ms = None;
         claim.request_id.get_or_insert_with(fresh_request_id);
-        if self.separate_claims.until().is_none_or(|until| until <= Instant::now()) {
-            let both = AndClaim { request, next: Some(Box::new(claim)) };
-            match self.post::<AndNext<Answer, Jobs>>(path, &both).await {
-                Err(ClientError::Api(error))
-                    if error.details.get("field") == Some(&"next".into()) =>
-                {
-                    *self.separate_claims.until() = Some(Instant::now() + SEPARATE_FOR);
-                }
-                response => return response.map(|it| (it.value.answer, it.value.next)),
-            }
-        }
-        Ok((self.post(path, request).await?.value, Jobs::default()))
+        let both = AndClaim { request, next: Some(Box::new(claim)) };
+        let response = self.post::<AndNext<Answer, Jobs>>(path, &both).await?;
+        Ok((response.value.answer, response.value.next))
     }
 }
 
@@ -95,7 +62,6 @@ mod tests {
     use crate::{
         queue::{JobId, Token, WorkerId},
         scripted::{Reply, Server, client_of},
-        wire::ApiError,
     };
 
     fn completion() -> CompleteRequest {
@@ -128,23 +94,5 @@ mod tests {
         assert_eq!((claims.len(), claims[0]), (3, claims[1]));
         assert_ne!(claims[1]["request_id"], claims[2]["request_id"]);
         assert_eq!(claims[0].get("wait_ms"), None);
-    }
-
-    // Situation: the server doesn't know `next`. Claim: the client completes the job without it, and doesn't try again soon.
-    #[tokio::test(start_paused = true)]
-    async fn an_older_server_gets_separate_claims_for_a_while() {
-        let refusal = Reply::Refuse(Box::new(ApiError::invalid("next", "is unknown")));
-        let done = completed(&Value::Null);
-        let script = vec![refusal, done.clone(), done.clone(), done];
-        let server = Server::start(script).await;
-        let client = client_of(&[&server.address], 5000);
-        for _ in 0..2 {
-            client.complete_and_claim(&completion(), claim()).await.unwrap();
-        }
-        tokio::time::advance(SEPARATE_FOR).await;
-        client.complete_and_claim(&completion(), claim()).await.unwrap();
-        let has_next: Vec<bool> =
-            server.asked().iter().map(|(_, body)| body.get("next").is_some()).collect();
-        assert_eq!(has_next, [true, false, false, true]);
     }
 }

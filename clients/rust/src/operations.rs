@@ -41,7 +41,6 @@ impl Client {
         wanted: &ListRequest,
         form: ListForm,
     ) -> Result<Answer<ListResponse>, ClientError> {
-        // Older servers refuse these parameters, so the defaults aren't sent.
         let order = if form.order == ListOrder::Newest { "&order=newest" } else { "" };
         let brief = if form.brief { "&brief=true" } else { "" };
         let preview = if form.preview { "&preview=true" } else { "" };
@@ -330,7 +329,7 @@ impl Client {
         self.operate(Method::POST, &format!("/workers/{worker}/drain")).await
     }
 
-    /// Reports a worker's concurrency or its clean stop. Requires log version 8.
+    /// Reports a worker's concurrency or its clean stop.
     pub async fn announce(
         &self,
         request: &AnnounceRequest,

@@ -30,7 +30,7 @@ use crate::{
     client::{Client, ClientError, Download},
     node::{Backup, BackupContents, BackupVerifier, DamagedPayloads, OfflineQueue, OpenError},
     queue::{JobId, WallMs},
-    wire::{Code, Freshness},
+    wire::{BackupQuery, Code, Freshness},
 };
 
 /// The most jobs that a message names. The JSON output has all.
@@ -84,7 +84,8 @@ impl BackupArgs {
     /// Downloads a backup from a server.
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         let freshness = if self.stale { Freshness::Stale } else { Freshness::Linearizable };
-        let open = || session.client.backup_to_confirm(freshness, self.skip_damaged);
+        let query = BackupQuery { freshness, skip_damaged: self.skip_damaged, confirm: true };
+        let open = || session.client.backup(&query);
         match self.write(Source::Server(open().await?), None, session.style).await {
             Ok(exit) => {
                 if exit == Exit::OK {
@@ -228,8 +229,6 @@ async fn confirm(client: &Client) {
             }
             return;
         }
-        // Servers up to 0.5 record no backups.
-        Ok(Err(ClientError::Api(refusal))) if refusal.code == Code::NotFound => return,
         Ok(Err(error)) => error.to_string(),
         Err(_) => "it didn't respond in time".to_owned(),
     };
@@ -296,7 +295,7 @@ fn with_pause(failure: Failure, pause: Duration) -> Failure {
     let seconds = pause.as_secs();
     failure.map_message(|message| {
         format!(
-            "{message}. The output accepted no data for {seconds} s, and a server waits for 10 minutes (10 s before release 0.6). \
+            "{message}. The output accepted no data for {seconds} s, and a server waits for 10 minutes. \
              Write the backup to a file, and upload that"
         )
     })

@@ -1,8 +1,8 @@
 //! `queue can-stop`: says whether the cluster keeps working if a server is stopped now.
 //!
 //! Problems such as `voter_lagging` have a grace period, so their absence proves nothing. A voter only counts if it has
-//! acknowledged a request that the leader sent after the check began. Each server also reports its own fitness. The check
-//! runs during upgrades, so it judges a server of releases 0.3 to 0.5 by its problems instead.
+//! acknowledged a request that the leader sent after the check began. Each server also reports its own fitness.
+//! A voter without such a report doesn't count.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,7 +27,7 @@ use crate::{
     client::{Client, ClientError},
     config,
     node::ProblemCode,
-    wire::{Code, Follower, LeaseStatus, Problem, ServerFitness},
+    wire::{Follower, LeaseStatus, Problem, ServerFitness},
 };
 
 /// How long the voters may take to acknowledge a new request of the leader, and to copy the committed entries.
@@ -43,14 +43,6 @@ const BODY_BYTES_MAX: usize = 1 << 20;
 /// The requests for the leader's contact with its voters, without and with their fitness.
 const CONTACT: &str = "/lease/status?of=leader";
 const CONTACT_AND_FITNESS: &str = "/lease/status?of=leader&fitness=true";
-
-/// A voter that doesn't report its fitness can't be relied on with one of these problems.
-const DISQUALIFYING: [ProblemCode; 4] = [
-    ProblemCode::ConnectionsFull,
-    ProblemCode::LogFailed,
-    ProblemCode::Stalled,
-    ProblemCode::DiskShort,
-];
 
 const NOTES: &str = "\
 The answer is yes if there is a leader, the other voters that are healthy right now form a
@@ -113,7 +105,7 @@ impl CanStopArgs {
 }
 
 /// The view of one server in `--addr`.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct ServerView {
     name: String,
     /// The names of the voters and learners.
@@ -131,7 +123,7 @@ impl ServerView {
         Ok(Self {
             name: status.node_id,
             members: [status.voters, status.learners].concat(),
-            problems: status.troubles.unwrap_or_default(),
+            problems: status.troubles,
             is_ready: client.ready().await.is_ok(),
             fitness: contact.followers.iter().filter_map(reported).collect(),
         })
@@ -141,13 +133,7 @@ impl ServerView {
 async fn check(session: &Session, name: &str) -> Result<Verdict, Failure> {
     let start = Instant::now();
     let responses = ask_each(session, |client| async move {
-        let contact = match contact_of_leader(&client, CONTACT_AND_FITNESS).await {
-            // An older release doesn't know the parameter.
-            Err(ClientError::Api(error)) if error.code == Code::InvalidArgument => {
-                contact_of_leader(&client, CONTACT).await?
-            }
-            contact => contact?,
-        };
+        let contact = contact_of_leader(&client, CONTACT_AND_FITNESS).await?;
         let view = ServerView::of(&client, &contact).await?;
         Ok((view, (client, contact)))
     });
@@ -267,7 +253,7 @@ fn judge(name: &str, contact: &LeaseStatus, required: Required, views: &[ServerV
             "{name} is {role}, so the queue is unavailable while {name} is stopped. It takes three voters to avoid that."
         ));
     }
-    if let Some(error) = start_error(name, views) {
+    if let Some(error) = fitness_of(name, views).and_then(|fitness| fitness.start_error.as_ref()) {
         return Verdict::NotNow(format!(
             "{name} wouldn't start again: {error}. `queue status` on {name} says more."
         ));
@@ -301,17 +287,6 @@ fn judge(name: &str, contact: &LeaseStatus, required: Required, views: &[ServerV
     Verdict::Yes(format!("A majority remains without {name}: {}.{note}", healthy.join(", ")))
 }
 
-/// The reason why a server's next start would fail.
-fn start_error(name: &str, views: &[ServerView]) -> Option<String> {
-    if let Some(fitness) = fitness_of(name, views) {
-        return fitness.start_error.clone();
-    }
-    let code = ProblemCode::SettingsUnusable.as_str();
-    let mut problems = views.iter().flat_map(|view| &view.problems);
-    let is_unusable = problems.any(|problem| problem.code == code && problem.subject == name);
-    is_unusable.then(|| format!("it has the problem `{code}`"))
-}
-
 fn fitness_of<'views>(name: &str, views: &'views [ServerView]) -> Option<&'views ServerFitness> {
     views.iter().find_map(|view| view.fitness.get(name))
 }
@@ -341,15 +316,17 @@ fn obstacle(
             // The remaining voters must also reach each other, and agree. A server that is cut off can't judge that.
             let is_between_voters = (is(ProblemCode::VoterLagging) && subject == name)
                 || (is(ProblemCode::ReplicasDiffer) && subject.is_empty());
-            let is_own = is(ProblemCode::ReplicasDiffer)
-                || (fitness.is_none() && DISQUALIFYING.into_iter().any(is));
+            let is_own = is(ProblemCode::ReplicasDiffer);
             (is_own && subject == name) || (is_between_voters && stays_in_contact(view))
         })
     });
     if let Some(problem) = problem {
         return Some(format!("has the problem `{}`", problem.code));
     }
-    views.iter().any(|view| view.name == *name && !view.is_ready).then(|| "isn't ready".to_owned())
+    if views.iter().any(|view| view.name == *name && !view.is_ready) {
+        return Some("isn't ready".to_owned());
+    }
+    fitness.is_none().then(|| "hasn't reported its health".to_owned())
 }
 
 #[cfg(test)]
@@ -382,8 +359,7 @@ mod tests {
 
     fn view(name: &str, problem: Option<(&str, &str)>) -> ServerView {
         let problems = problem.map(|(code, subject)| {
-            let json =
-                json!({"code": code, "subject": subject, "severity": "", "text": "", "mend": ""});
+            let json = json!({"code": code, "subject": subject, "severity": "", "headline": "", "text": "", "mend": ""});
             serde_json::from_value(json).unwrap()
         });
         let problems = problems.into_iter().collect();
@@ -396,8 +372,13 @@ mod tests {
         }
     }
 
+    /// The verdict if every server reports that it is fit, unless `views` have another report.
     fn said(name: &str, contact: &LeaseStatus, views: &[ServerView]) -> String {
-        format!("{:?}", judge(name, contact, REQUIRED, views))
+        let fit = ServerFitness { obstacle: None, start_error: None };
+        let reports = contact.followers.iter().map(|it| (it.node_id.clone(), fit.clone()));
+        let of_leader = ServerView { fitness: reports.collect(), ..view("n1", None) };
+        let views = [views, &[of_leader]].concat();
+        format!("{:?}", judge(name, contact, REQUIRED, &views))
     }
 
     #[track_caller]
@@ -427,9 +408,7 @@ mod tests {
     #[test]
     fn a_voter_with_a_problem_does_not_count() {
         let three = cluster(3);
-        for code in
-            ["stalled", "replicas_differ", "disk_short", "voter_lagging", "connections_full"]
-        {
+        for code in ["replicas_differ", "voter_lagging"] {
             let views = [view("n2", Some((code, "n3")))];
             assert_is(
                 &said("n1", &three, &views),
@@ -473,11 +452,20 @@ mod tests {
     #[test]
     fn a_server_that_would_not_start_again_cannot_be_stopped() {
         let three = cluster(3);
-        let of_older_release = [view("n3", Some(("settings_unusable", "n3")))];
-        for views in [reported(None, Some("a file is missing")), of_older_release] {
-            assert_is(&said("n3", &three, &views), "NotNow", "n3 wouldn't start again");
-            assert_is(&said("n2", &three, &views), "Yes", "n1, n3");
-        }
+        let views = reported(None, Some("a file is missing"));
+        assert_is(&said("n3", &three, &views), "NotNow", "n3 wouldn't start again");
+        assert_is(&said("n2", &three, &views), "Yes", "n1, n3");
+    }
+
+    #[test]
+    fn a_voter_without_a_report_does_not_count() {
+        let mut views = reported(None, None);
+        views[0]
+            .fitness
+            .insert("n1".to_owned(), ServerFitness { obstacle: None, start_error: None });
+        let said = |name| format!("{:?}", judge(name, &cluster(3), REQUIRED, &views));
+        assert_is(&said("n3"), "NotNow", "n2 hasn't reported its health");
+        assert_is(&said("n2"), "Yes", "n1, n3");
     }
 
     #[test]

@@ -61,13 +61,10 @@ async fn check(session: &Session) -> Result<Exit, Failure> {
     denials.into_iter().next().map_or(Ok(Exit::OK), Err)
 }
 
-/// One line for each critical problem that a server reports. A server too old to report problems must know a leader.
+/// One line for each critical problem that a server reports.
 fn critical_problems(status: &NodeStatus) -> Vec<String> {
     let server = &status.node_id;
-    if status.troubles.is_none() && status.leader_id.is_none() {
-        return vec![format!("{server} knows no leader")];
-    }
-    let critical = troubles(status).iter().filter(|problem| problem.severity == "critical");
+    let critical = status.troubles.iter().filter(|problem| problem.severity == "critical");
     critical.map(|it| readable(&format!("{server} reports {}: {}", it.code, it.text))).collect()
 }
 
@@ -121,7 +118,7 @@ fn report(response: &Answer<NodeStatus>) -> CommandOutput {
     let pairs = pairs(status);
     let plain = |(name, value): &(String, String)| format!("{name} {value}");
     let mut rows = problems(status);
-    rows.extend(status.summary.iter().map(|summary| vec!["cluster".into(), summary.into()]));
+    rows.push(vec!["cluster".into(), (&status.summary).into()]);
     rows.extend(pairs.iter().map(|(name, value)| vec![name.into(), value.into()]));
     if status.leader_id.is_none() {
         rows.push(vec![
@@ -129,14 +126,14 @@ fn report(response: &Answer<NodeStatus>) -> CommandOutput {
             "this node knows no leader, so its counts may be old".into(),
         ]);
     }
-    if let Some(archive) = status.archive.as_ref().filter(|archive| !archive.available) {
-        rows.push(vec!["archive".into(), (&archive.detail).into()]);
+    if !status.archive.available {
+        rows.push(vec!["archive".into(), (&status.archive.detail).into()]);
     }
     if let Some(open_to) = &status.open_to {
         let way_out = "`queue close` closes the cluster";
         rows.push(vec!["open to".into(), format!("{open_to}; {way_out}").into()]);
     }
-    if let Some(waits_for) = status.log_version.as_ref().and_then(|it| it.waits_for.as_ref()) {
+    if let Some(waits_for) = &status.log_version.waits_for {
         rows.push(vec!["upgrade".into(), format!("waits for {waits_for}").into()]);
     }
     for (queue, totals) in &status.work.queues {
@@ -153,29 +150,24 @@ fn report(response: &Answer<NodeStatus>) -> CommandOutput {
     CommandOutput {
         json: response.body.clone(),
         items: None,
-        plain: pairs.iter().map(plain).chain(troubles(status).iter().map(in_a_line)).collect(),
+        plain: pairs.iter().map(plain).chain(status.troubles.iter().map(in_a_line)).collect(),
         table: Table { header: vec![], rows },
     }
 }
 
-fn troubles(status: &NodeStatus) -> &[Problem] {
-    status.troubles.as_deref().unwrap_or_default()
-}
-
-/// Lists each problem, with its beginning and its fix below. Older servers don't report problems.
+/// Lists each problem, with its beginning and its fix below.
 fn problems(status: &NodeStatus) -> Vec<Vec<Cell>> {
-    if status.troubles.as_ref().is_some_and(Vec::is_empty) {
-        let headline = status.headline.as_deref().unwrap_or("this node knows of no problems");
-        return vec![vec![Cell::good("ok".into()), headline.into()]];
+    if status.troubles.is_empty() {
+        return vec![vec![Cell::good("ok".into()), (&status.headline).into()]];
     }
     let now_ms = now_ms();
-    let told = troubles(status).iter().flat_map(|trouble| {
+    let told = status.troubles.iter().flat_map(|trouble| {
         let severity = trouble.severity.clone();
         let is_critical = severity == "critical";
         let severity = if is_critical { Cell::bad(severity) } else { Cell::busy(severity) };
         let since = trouble.since_at_ms.map(|at_ms| format!(" since {}", dated(at_ms, now_ms)));
-        let headline = trouble.headline.clone().map(|it| it + &since.unwrap_or_default());
-        let lines = headline.into_iter().chain([trouble.text.clone(), trouble.mend.clone()]);
+        let headline = trouble.headline.clone() + &since.unwrap_or_default();
+        let lines = [headline, trouble.text.clone(), trouble.mend.clone()];
         let labels = std::iter::once(severity).chain(std::iter::repeat_with(|| "".into()));
         labels.zip(lines).map(|(label, line)| vec![label, line.into()])
     });
@@ -220,17 +212,30 @@ fn counts(by_state: &std::collections::BTreeMap<JobState, u64>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
+
+    /// The report for the status of a healthy leader, with these fields changed.
+    fn report_with(changes: &Value) -> CommandOutput {
+        let mut status = json!({"node_id": "n1", "role": "leader", "leader_id": "n1", "term": 2, "alive_peers": 1,
+            "voters": ["n2", "n1"], "learners": [], "commit_index": 5, "applied_index": 5, "rev": 3, "state_hash": "",
+            "uptime_ms": 2500, "version": "0", "headline": "All is well", "summary": "", "scopes": [], "troubles": [],
+            "log_version": {"in_force": 9, "known": 9},
+            "archive": {"available": true, "jobs": 0, "bytes": 0, "written": 0, "dropped": 0, "unreadable": 0, "detail": ""},
+            "work": {"total_items": 2, "by_status": {"pending": 2}, "by_type": {},
+                "queues": {"default": {"pending": 2, "oldest_pending_ms": 70000, "paused": true}},
+                "is_leader": true, "leader_id": "n1", "rev": 3}});
+        for (name, value) in changes.as_object().unwrap() {
+            status[name] = value.clone();
+        }
+        let body = status.to_string();
+        report(&Answer { value: serde_json::from_str(&body).unwrap(), body: body.into() })
+    }
 
     #[test]
     fn status_says_who_leads_and_what_waits() {
-        let body = r#"{"node_id":"n1","role":"leader","leader_id":"n1","term":2,"alive_peers":1,"voters":["n2","n1"],
-            "learners":[],"commit_index":5,"applied_index":5,"rev":3,"state_hash":"","uptime_ms":2500,
-            "version":"0","work":{"total_items":2,"by_status":{"pending":2},"by_type":{},
-            "queues":{"default":{"pending":2,"oldest_pending_ms":70000,"paused":true}},
-            "is_leader":true,"leader_id":"n1","rev":3}}"#;
-        let response = Answer { value: serde_json::from_str(body).unwrap(), body: body.into() };
-        let report = report(&response);
+        let report = report_with(&json!({}));
         assert!(report.plain.contains(&"leader n1".to_owned()), "{:?}", report.plain);
         assert!(report.plain.contains(&"pending 2".to_owned()), "{:?}", report.plain);
         assert!(report.plain.contains(&"voters n1,n2".to_owned()), "{:?}", report.plain);
@@ -242,37 +247,23 @@ mod tests {
     // Claim: what is wrong comes first for people, and last for programs, which count lines.
     #[test]
     fn problems_come_first_as_sentences() {
-        let body = |troubles: &str| {
-            format!(
-                r#"{{"node_id":"n1","role":"leader","leader_id":"n1","term":2,"alive_peers":1,"voters":["n1"],
-                "learners":[],"commit_index":5,"applied_index":5,"rev":3,"state_hash":"","uptime_ms":2500,
-                "version":"0",{troubles}"work":{{"total_items":0,"by_status":{{}},"by_type":{{}},"queues":{{}},
-                "is_leader":true,"leader_id":"n1","rev":3}}}}"#
-            )
-        };
-        let report = |troubles: &str| {
-            let body = body(troubles);
-            report(&Answer { value: serde_json::from_str(&body).unwrap(), body: body.into() })
-        };
-        let trouble = r#""troubles":[{"code":"dead_letters","severity":"warning","subject":"mail",
-            "text":"3 jobs failed.","mend":"Look at them."}],"#;
-        let told = report(trouble);
+        let told = report_with(
+            &json!({"troubles": [{"code": "dead_letters", "severity": "warning", "subject": "mail",
+            "headline": "Jobs have failed", "since_at_ms": 5, "text": "3 jobs failed.", "mend": "Look at them."}]}),
+        );
         assert_eq!(told.plain[0], "node n1");
         assert_eq!(told.plain.last().unwrap(), "trouble dead_letters mail 3 jobs failed.");
-        assert_eq!(told.table.rows[0], [Cell::busy("warning".into()), "3 jobs failed.".into()]);
-        assert_eq!(told.table.rows[1][1], "Look at them.".into());
-        assert_eq!(report(r#""troubles":[],"#).table.rows[0][0], Cell::good("ok".into()));
-        assert_eq!(report("").table.rows[0][0], "node".into(), "an older node does not say");
+        let headline = format!("Jobs have failed since {}", dated(5, now_ms()));
+        assert_eq!(told.table.rows[0], [Cell::busy("warning".into()), headline.into()]);
+        assert_eq!(told.table.rows[1][1], "3 jobs failed.".into());
+        assert_eq!(told.table.rows[2][1], "Look at them.".into());
+        assert_eq!(report_with(&json!({})).table.rows[0][0], Cell::good("ok".into()));
     }
 
     #[test]
     fn totals_of_a_node_without_a_leader_are_called_old() {
-        let body = r#"{"node_id":"n1","role":"follower","leader_id":null,"term":2,"alive_peers":1,"voters":["n1"],
-            "learners":[],"commit_index":5,"applied_index":5,"rev":3,"state_hash":"","uptime_ms":2500,
-            "version":"0","work":{"total_items":2,"by_status":{"pending":2},"by_type":{},
-            "queues":{},"is_leader":false,"leader_id":null,"rev":3}}"#;
-        let response = Answer { value: serde_json::from_str(body).unwrap(), body: body.into() };
-        let rows = format!("{:?}", report(&response).table.rows);
+        let report = report_with(&json!({"role": "follower", "leader_id": null}));
+        let rows = format!("{:?}", report.table.rows);
         assert!(rows.contains("may be old"), "{rows}");
     }
 }

@@ -108,15 +108,9 @@ fn follow(client: Client, mut overview: Overview) -> watch::Receiver<Overview> {
 async fn ask(client: &Client, before: Option<&Overview>) -> Result<Overview, ClientError> {
     let status = client.status().await?;
     let queue = neediest_queues(&status.value).map(|(name, _)| name.clone()).collect();
-    // Servers of earlier releases have no rates.
-    let rates = client.rates(&RatesQuery { steps: 49, step_ms: 5_000, queue }).await.ok();
-    let mut overview = Overview {
-        status,
-        rates: rates.map(|it| it.value),
-        errors: vec![],
-        at_ms: now_ms(),
-        failure: None,
-    };
+    let rates = client.rates(&RatesQuery { steps: 49, step_ms: 5_000, queue }).await?;
+    let mut overview =
+        Overview { status, rates: rates.value, errors: vec![], at_ms: now_ms(), failure: None };
     let failed = overview.count(JobState::Failed);
     // To group errors, a server looks at every failed job, and it needs a leader.
     let has_leader = overview.status.value.leader_id.is_some();

@@ -60,7 +60,7 @@ impl JobBatch<'_> {
             page.items.clear();
             response = session.client.add_children(&page).await;
         }
-        let mut response = response.map_err(cannot_start)?;
+        let mut response = response?;
         let progress = self.progress_bar("added").with_position(response.value.added.into());
         let mut next = None;
         while response.value.added < items.total {
@@ -164,14 +164,4 @@ fn note_waiting(progress: &ProgressBar, reason: &dyn Display) {
         progress.set_message(WAITING);
         progress.suspend(|| print_stderr(&format!("note: waiting for space: {reason}\n")));
     }
-}
-
-/// Explains an error of the first request.
-fn cannot_start(error: ClientError) -> Failure {
-    let is_unknown_route = matches!(&error, ClientError::Api(it) if it.code == Code::NotFound);
-    if is_unknown_route {
-        let message = "--batch requires log version 8: upgrade all servers to 0.6 or newer";
-        return Failure::new(Exit::CONFLICT, "wrong_state", message);
-    }
-    error.into()
 }

@@ -324,8 +324,8 @@ fn is_plain(sign: char) -> bool {
     !sign.is_control() || matches!(sign, '\n' | '\t')
 }
 
-/// Returns the line of an error that says what happened: usually the first. Older workers begin with the
-/// command's status, and older clients with Python's traceback, whose last line counts.
+/// Returns the line of an error that says what happened: usually the first. Stored jobs can have errors that old releases wrote.
+/// Those begin with the command's status, or with Python's traceback, whose last line counts.
 pub(crate) fn gist(error: &str) -> String {
     let of_command = error.strip_prefix("the command ended with exit status: ");
     let error = of_command.and_then(|rest| Some(rest.split_once(": ")?.1)).unwrap_or(error).trim();

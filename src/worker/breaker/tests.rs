@@ -52,7 +52,7 @@ struct Scenario {
     dead_letters_after: u32,
     /// The queue's rate limit: the number of starts in a fixed window, and the window's length.
     rate: Option<(u32, Duration)>,
-    /// Whether the servers report a backlog under a rate limit, which 0.5 doesn't.
+    /// Whether the worker learns of a backlog under a rate limit. Its request for that can time out.
     reports_backlog: bool,
     duration: Duration,
 }

@@ -1,4 +1,4 @@
-//! The worker's part of a workflow: checks the servers, lets running steps finish, and decides how the attempt ends.
+//! The worker's part of a workflow: prepares the run, lets running steps finish, and decides how the attempt ends.
 
 use std::{io, mem, process::ExitStatus, time::Duration};
 
@@ -10,8 +10,7 @@ use super::{
     local::POLL_INTERVAL,
 };
 use crate::{
-    client::ClientError,
-    wire::{Code, SavedResponse},
+    wire::SavedResponse,
     worker::{
         attempt_dir::Marker,
         child::{Child, was_killed},
@@ -41,12 +40,6 @@ impl WorkflowRun<'_> {
             }
             (Ok(()), Ok(saved)) => return Ok(saved.restarts.unwrap_or(0)),
             (Err(error), _) => format!("--workflow requires a writable TMPDIR: {error}"),
-            (_, Err(ClientError::Api(error)))
-                if matches!(error.code, Code::InvalidArgument | Code::NotFound)
-                    || error.details.contains_key("log_version") =>
-            {
-                "--workflow requires log version 8: upgrade all servers to 0.6 or newer".to_owned()
-            }
             (_, Err(error)) => format!("can't read the job's saved steps: {error}"),
         };
         Err(Settlement::Postpone { delay: UNSUPPORTED_DELAY, pause_share: None, why })

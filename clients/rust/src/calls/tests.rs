@@ -533,24 +533,6 @@ async fn a_list_goes_on_where_the_servers_page_ended() {
 }
 
 #[tokio::test]
-async fn a_release_is_repeated_without_the_fields_that_an_older_server_refuses() {
-    let plain = ReleaseRequest::parse(br#"{"work_id": "a", "token": 7, "delay_ms": 5}"#).unwrap();
-    let full = plain.clone().unstarted("stopping");
-    for (code, expected) in [
-        (Code::InvalidArgument, &[&full, &plain][..]),
-        (Code::InvalidArgument, &[&plain]),
-        (Code::Forbidden, &[&full]),
-    ] {
-        let server = Server::start(vec![refuse(code), settled()]).await;
-        let released = client_of(&[&server.address], 5000).release(expected[0]).await;
-        assert_eq!(released.is_ok(), expected.len() == 2);
-        let sent: Value = server.calls().into_iter().map(|(_, body)| body).collect();
-        assert_eq!(sent, json!(expected));
-    }
-    assert_eq!(json!(plain), json!({"work_id": "a", "token": 7, "delay_ms": 5}));
-}
-
-#[tokio::test]
 async fn a_save_is_retried_without_a_leader_but_not_in_a_shortage() {
     for code in [Code::MemoryFull, Code::DiskFull] {
         let server = Server::start(vec![refuse(Code::NoLeader), refuse(code)]).await;

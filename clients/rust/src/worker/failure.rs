@@ -49,7 +49,7 @@ impl Failure {
     }
 
     /// Also pauses the job's share: none of its jobs in this queue start for that long, at most 24 hours. Has no effect
-    /// on a job without a share, or in a cluster that is too old for it.
+    /// on a job without a share.
     #[must_use]
     pub fn pause_share(self, pause: Duration) -> Self {
         let ms = milliseconds(pause).min(SHARE_PAUSE_MS_MAX);

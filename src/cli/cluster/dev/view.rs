@@ -175,7 +175,9 @@ mod tests {
         let status = serde_json::json!({
             "node_id": name, "role": role, "leader_id": null, "term": term, "alive_peers": 1, "voters": [],
             "learners": [], "commit_index": 5, "applied_index": 12_345_678, "rev": 3, "state_hash": "",
-            "uptime_ms": 1, "version": "0",
+            "uptime_ms": 1, "version": "0", "headline": "", "summary": "", "scopes": [], "troubles": [],
+            "log_version": {"in_force": 9, "known": 9},
+            "archive": {"available": true, "jobs": 0, "bytes": 0, "written": 0, "dropped": 0, "unreadable": 0, "detail": ""},
             "work": {"total_items": 2, "by_status": {"scheduled": 123_456, "blocked": 123_456, "pending": 123_456,
                 "claimed": 123_456, "running": 123_456, "completed": 1_234_567, "failed": 0, "cancelled": 1,
                 "expired": 123_456}, "by_type": {}, "queues": {}, "is_leader": false, "leader_id": null, "rev": 3}

@@ -28,8 +28,7 @@ const QUEUE_COLUMNS: usize = 56;
 #[derive(Debug, Clone)]
 pub(super) struct Overview {
     pub(super) status: Answer<NodeStatus>,
-    /// `None` if the server has none.
-    pub(super) rates: Option<RatesResponse>,
+    pub(super) rates: RatesResponse,
     pub(super) errors: Vec<ErrorGroup>,
     /// When the server responded, in ms since the Unix epoch.
     pub(super) at_ms: u64,
@@ -58,7 +57,7 @@ impl Overview {
 
     fn verdict(&self, now_ms: u64, columns: usize, paint: Colorizer) -> Vec<String> {
         let status = &self.status.value;
-        let troubles = status.troubles.as_deref().unwrap_or_default();
+        let troubles = &status.troubles;
         let indented = |text: &str| wrapped(text, columns - 4).map(|line| format!("   {line}"));
         let mut lines = vec![];
         if let Some(failure) = &self.failure {
@@ -66,9 +65,7 @@ impl Overview {
             lines.push(paint.bad(&format!(" x No server answers. The figures are from {age}.")));
             lines.extend(indented(failure).take(2));
         } else if troubles.is_empty() {
-            lines.extend(
-                status.headline.iter().map(|it| paint.good(&format!(" ✓ {}", readable(it)))),
-            );
+            lines.push(paint.good(&format!(" ✓ {}", readable(&status.headline))));
         }
         for trouble in troubles.iter().take(TROUBLES_MAX) {
             lines.push(headline(trouble, now_ms, paint));
@@ -78,7 +75,7 @@ impl Overview {
             lines.push(format!("   `queue status` shows all {} problems.", troubles.len()));
         }
         let open = status.open_to.iter().map(|open_to| format!("Open to {open_to}."));
-        let facts: Vec<String> = status.summary.iter().cloned().chain(open).collect();
+        let facts: Vec<String> = iter::once(status.summary.clone()).chain(open).collect();
         lines.extend(indented(&facts.join(" ")));
         lines
     }
@@ -92,13 +89,12 @@ impl Overview {
         let mut lines = vec![format!(
             " {pending} pending, {running} running, {scheduled} scheduled, {blocked} blocked, {failed}, {completed} completed"
         )];
-        if let Some(RatesResponse { total, .. }) = &self.rates {
-            let steps = total.completed.len().saturating_sub(1);
-            for (name, counts) in [("completed", &total.completed), ("failed", &total.failed)] {
-                let counts = finished_steps(counts, steps);
-                let sum: u64 = counts.iter().copied().map(u64::from).sum();
-                lines.push(format!(" {name:<9} {} {sum} in {} min", chart(counts), steps / 12));
-            }
+        let total = &self.rates.total;
+        let steps = total.completed.len().saturating_sub(1);
+        for (name, counts) in [("completed", &total.completed), ("failed", &total.failed)] {
+            let counts = finished_steps(counts, steps);
+            let sum: u64 = counts.iter().copied().map(u64::from).sum();
+            lines.push(format!(" {name:<9} {} {sum} in {} min", chart(counts), steps / 12));
         }
         lines
     }
@@ -114,7 +110,7 @@ impl Overview {
             "QUEUE"
         );
         let line = |(name, queue): (&QueueName, &QueueStatus)| {
-            let rates = self.rates.as_ref().and_then(|rates| rates.queues.get(name));
+            let rates = self.rates.queues.get(name);
             let chart =
                 rates.map(|Rates { completed, .. }| chart(finished_steps(completed, QUEUE_STEPS)));
             let (name, chart) = (shortened(name.as_str(), width), chart.unwrap_or_default());
@@ -152,7 +148,7 @@ fn count(queue: &QueueStatus, state: JobState) -> u64 {
 }
 
 fn headline(trouble: &Problem, now_ms: u64, paint: Colorizer) -> String {
-    let text = readable(trouble.headline.as_ref().unwrap_or(&trouble.text));
+    let text = readable(&trouble.headline);
     let minutes = trouble.since_at_ms.map_or(0, |since| now_ms.saturating_sub(since) / 60_000);
     let since = match minutes {
         0 => String::new(),

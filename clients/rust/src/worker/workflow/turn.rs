@@ -35,8 +35,6 @@ use crate::{
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// How long the function gets for its next calls before the job is released.
 const SETTLE_TIME: Duration = Duration::from_millis(10);
-/// How long a job is released if the servers don't support workflows yet.
-const UPGRADE_DELAY: Duration = Duration::from_secs(30);
 
 /// An outcome to save.
 pub(super) enum Entry {
@@ -175,39 +173,23 @@ impl Turn {
         }
         let query = SavedQuery { token: Some(job.token), name: None };
         let query = WorkflowSavedQuery { query, workflow: true };
-        let (reason, delay) =
-            match job.repeat(|| job.api().workflow_saved(&job.work_id, &query)).await? {
-                Ok(history) => {
-                    let Some(ms) = history.postpone_ms else {
-                        self.outbox.checkpoint_number = history.number;
-                        job.change(|state| {
-                            let keys = history.order.iter().flatten();
-                            for key in keys.filter(|key| {
-                                !is_marker(&key.1) && !history.steps.contains_key(&marker_of(key))
-                            }) {
-                                state.order.push(key.clone());
-                            }
-                        });
-                        _ = job.run().history.set((history, Instant::now()));
-                        return Ok(());
-                    };
-                    ("the cluster has no space for its children yet", ms)
-                }
-                Err(ClientError::Api(error))
-                    if error.details.contains_key("log_version")
-                        || error.details.get("field").is_some_and(|it| it == "workflow") =>
-                {
-                    let reason = "steps need servers of 0.6 or later, with log version 8";
-                    tracing::warn!("released the job: {reason}");
-                    (reason, milliseconds(UPGRADE_DELAY))
-                }
-                Err(error) => return Err(error.into()),
-            };
-        self.send_release(ReleaseRequest {
-            delay_ms: Some(delay),
-            ..job.release().unstarted(reason)
-        })
-        .await
+        let history = job.repeat(|| job.api().workflow_saved(&job.work_id, &query)).await??;
+        if let Some(delay_ms) = history.postpone_ms {
+            let release = job.release().unstarted("the cluster has no space for its children yet");
+            return self.send_release(ReleaseRequest { delay_ms: Some(delay_ms), ..release }).await;
+        }
+
+        self.outbox.checkpoint_number = history.number;
+        job.change(|state| {
+            let keys = history.order.iter().flatten();
+            for key in keys
+                .filter(|key| !is_marker(&key.1) && !history.steps.contains_key(&marker_of(key)))
+            {
+                state.order.push(key.clone());
+            }
+        });
+        _ = job.run().history.set((history, Instant::now()));
+        Ok(())
     }
 
     /// Saves outcomes, or keeps them in a shortage.
