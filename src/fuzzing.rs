@@ -16,7 +16,7 @@ pub use crate::{
 /// Reads `bytes` as each file that an operator writes: the configuration (YAML and TOML), access tokens and keys. A server
 /// that gets its settings as flags must have the same settings.
 pub fn settings(bytes: &[u8]) {
-    let Ok(text) = text_of(bytes) else { return };
+    let Ok(text) = &text_of(bytes) else { return };
     _ = FileTokens::parse(text);
     if let Ok(keyring) = Keyring::parse(text) {
         let lines = keyring.keys().iter().map(|key| {

@@ -5,6 +5,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
+
 /// The length of a key, bytes.
 const KEY_BYTES: usize = 32;
 
@@ -126,24 +128,15 @@ impl Keyring {
 }
 
 fn digits(key: &[u8; KEY_BYTES]) -> String {
-    let digits: Vec<String> = key.iter().map(|byte| format!("{byte:02x}")).collect();
-    digits.concat()
+    HEXLOWER.encode(key)
 }
 
 fn parse_key(text: &str) -> Result<[u8; KEY_BYTES], KeyParseError> {
-    let digits: Vec<u8> = text
-        .chars()
-        .map(|digit| digit.to_digit(16).and_then(|digit| u8::try_from(digit).ok()))
-        .collect::<Option<_>>()
-        .ok_or(KeyParseError::Digit)?;
-    if digits.len() != 2 * KEY_BYTES {
-        return Err(KeyParseError::Length(digits.len()));
+    if !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return Err(KeyParseError::Digit);
     }
-    let mut key = [0; KEY_BYTES];
-    for (byte, pair) in key.iter_mut().zip(digits.chunks_exact(2)) {
-        *byte = pair[0] << 4 | pair[1];
-    }
-    Ok(key)
+    let bytes = HEXLOWER_PERMISSIVE.decode(text.as_bytes()).ok();
+    bytes.and_then(|bytes| bytes.try_into().ok()).ok_or(KeyParseError::Length(text.len()))
 }
 
 #[cfg(unix)]

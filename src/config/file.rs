@@ -75,11 +75,9 @@ impl ConfigFile {
         if length as u64 > FILE_BYTES_MAX {
             return Err(unreadable(format!("{} is larger than 1 MiB", path.display())));
         }
-        let text = text_of(&bytes);
-        Self::parse(
-            path,
-            text.map_err(|problem| unreadable(format!("{} {problem}", path.display())))?,
-        )
+        let text = text_of(&bytes)
+            .map_err(|problem| unreadable(format!("{} {problem}", path.display())))?;
+        Self::parse(path, &text)
     }
 
     /// Parses a file's text.
@@ -323,12 +321,13 @@ mod tests {
         for (name, bytes) in [
             ("a.YML", &b"\xef\xbb\xbfnode_id: x\r\n"[..]),
             ("a.TOML", b"\xef\xbb\xbfnode_id = 'x'\r\n"),
+            ("a.yaml", b"\xff\xfen\0o\0d\0e\0_\0i\0d\0:\0 \0x\0"),
         ] {
             assert_eq!(read(name, bytes).unwrap().values["node_id"], "x");
         }
-        let problem = read("a.yaml", b"\xff\xfen\0").unwrap_err().to_string();
+        let problem = read("a.yaml", b"n\0").unwrap_err().to_string();
         assert!(
-            problem.contains("a.yaml is UTF-16") && problem.contains("save it as UTF-8"),
+            problem.contains("a.yaml line 1 is UTF-16") && problem.contains("save it as UTF-8"),
             "{problem}"
         );
     }

@@ -35,4 +35,4 @@ pub use process_environment::ProcessEnvironment;
 pub use raw::{ExplainedSetting, FlagSetting, RawConfig};
 pub use server::{Bootstrap, DerivedConfig, GossipProfile, LogFormat, TimingPreset};
 pub use settings::{Audience, Config, DefaultValue, SettingDefinition, ValueKind, settings};
-pub use text::text_of;
+pub use text::{DecodeError, TextReader, text_of};

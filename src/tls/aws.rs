@@ -10,9 +10,14 @@ use hkdf::{
     Hkdf,
     hmac::{Hmac, KeyInit as _, Mac as _},
 };
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use sha2::{Digest as _, Sha256};
 
 use crate::{authority::base32, cluster_key::expand};
+
+/// All bytes but the slash and the unreserved characters (RFC 3986 §2.3).
+const ESCAPED_IN_PATH: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// The first word of the header `Authorization` of a signed request.
 pub const AWS_SCHEME: &str = "AWS4-HMAC-SHA256";
@@ -102,15 +107,7 @@ impl AwsRequest<'_> {
             }
         }
         segments.extend(path.ends_with('/').then_some(""));
-        let mut canonical = "/".to_owned();
-        for byte in segments.join("/").bytes() {
-            if byte.is_ascii_alphanumeric() || b"/-_.~".contains(&byte) {
-                canonical.push(byte.into());
-            } else {
-                _ = write!(canonical, "%{byte:02X}");
-            }
-        }
-        canonical
+        format!("/{}", utf8_percent_encode(&segments.join("/"), ESCAPED_IN_PATH))
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::{fmt, panic::RefUnwindSafe, sync::Arc};
 
+use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 
 /// A secret that clients send with each request: `Authorization: Bearer …`.
@@ -100,8 +101,7 @@ impl AccessToken {
     pub fn generate() -> Self {
         let mut random = [0; 24];
         getrandom::fill(&mut random).expect("every supported system has random bytes");
-        let digits = random.iter().map(|byte| format!("{byte:02x}"));
-        Self::of(digits.fold(OF_CLUSTER.to_owned(), |text, digits| text + &digits))
+        Self::of(format!("{OF_CLUSTER}{}", HEXLOWER.encode(&random)))
     }
 
     /// The same token of a cluster with the pin of the cluster's CA, for clients that use TLS. It replaces an earlier pin.

@@ -71,7 +71,7 @@ pub use logs::*;
 pub use needs::{Capacity, Need, Needs, Resource};
 pub use next::*;
 pub use peers::*;
-pub use query::percent_decoded;
+pub use query::{percent_decoded, percent_encoded};
 pub use queues::*;
 pub use read::*;
 pub use retention::*;

@@ -1,10 +1,14 @@
 //! Converts query parameters to JSON values.
 
-use std::collections::BTreeMap;
+use std::{borrow::Cow, collections::BTreeMap};
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use serde_json::{Value, value::RawValue};
 
 use super::{ApiError, Code, fields::Fields};
+
+/// All bytes but the unreserved characters (RFC 3986 §2.3).
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// The values of the query parameters, by name.
 pub(super) type Parameters = BTreeMap<String, Box<RawValue>>;
@@ -80,21 +84,14 @@ fn decoded(text: &str) -> Result<String, ApiError> {
     })
 }
 
-/// Decodes `%20` (RFC 3986 §2.1). `None` if the result isn't UTF-8.
+/// Decodes `%20` (RFC 3986 §2.1). A `%` without two hex digits stays. `None` if the result isn't UTF-8.
 pub fn percent_decoded(text: &str) -> Option<String> {
-    let mut decoded = Vec::with_capacity(text.len());
-    let mut bytes = text.bytes();
-    while let Some(byte) = bytes.next() {
-        decoded.push(match byte {
-            b'%' => {
-                let mut digit = || bytes.next().and_then(|byte| char::from(byte).to_digit(16));
-                let (high, low) = (digit()?, digit()?);
-                u8::try_from(high * 16 + low).ok()?
-            }
-            byte => byte,
-        });
-    }
-    String::from_utf8(decoded).ok()
+    percent_decode_str(text).decode_utf8().ok().map(Cow::into_owned)
+}
+
+/// Encodes a segment of a path, or a name or value of a query.
+pub fn percent_encoded(text: impl AsRef<[u8]>) -> String {
+    percent_encode(text.as_ref(), ESCAPED).to_string()
 }
 
 #[cfg(test)]
@@ -117,8 +114,18 @@ mod tests {
     }
 
     #[test]
-    fn what_is_repeated_or_badly_encoded_is_refused() {
-        for query in ["w=1&w=2", "w=%", "w=%zz", "w=%ff", "%ff=1"] {
+    fn only_unreserved_characters_stay_unencoded() {
+        assert_eq!(percent_encoded("aZ0-._~ /+%&ë"), "aZ0-._~%20%2F%2B%25%26%C3%AB");
+    }
+
+    #[test]
+    fn a_percent_sign_without_hex_digits_is_literal() {
+        assert_eq!(percent_decoded("%zz%2f100%").as_deref(), Some("%zz/100%"));
+    }
+
+    #[test]
+    fn a_parameter_that_is_repeated_or_not_utf_8_is_refused() {
+        for query in ["w=1&w=2", "w=%ff", "%ff=1"] {
             assert!(parameters(query, NonStringParameters::default()).is_err(), "{query}");
         }
     }

@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use crate::wire::AccessToken;
+use crate::wire::{AccessToken, percent_encoded};
 
 /// The text in place of a secret.
 const MASK: &[u8] = b"***";
@@ -32,16 +32,9 @@ impl Secrets {
 
     /// Adds these texts to the secrets, also as they are escaped in URLs and in JSON.
     pub fn add(&self, texts: Vec<String>) {
-        let in_url = |byte: u8| {
-            if byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte) {
-                char::from(byte).to_string()
-            } else {
-                format!("%{byte:02X}")
-            }
-        };
         let mut known = self.current();
         for text in texts {
-            for form in [text.bytes().map(in_url).collect(), text.replace('/', "\\/"), text] {
+            for form in [percent_encoded(&text), text.replace('/', "\\/"), text] {
                 if !known.contains(&form) {
                     known.push(form);
                 }

@@ -2,7 +2,7 @@
 
 use crate::{
     queue::{JobState, QueueName, WorkType},
-    wire::Past,
+    wire::{Past, percent_encoded},
 };
 
 /// Conditions that all must be met, for `GET /work/list`, `/work/count` and `/work/errors`.
@@ -29,8 +29,7 @@ impl ListRequest {
     pub(super) fn path(&self, route: &str) -> String {
         let mut path = format!("{route}?limit={}", self.limit.max(1));
         let mut add = |name: &str, value: &str| {
-            path.extend(["&", name, "="]);
-            path.extend(value.bytes().map(encoded));
+            path.extend(["&", name, "=", &percent_encoded(value)]);
         };
         if let Some(queue) = &self.queue {
             add("queue", queue.as_str());
@@ -54,15 +53,9 @@ impl ListRequest {
     }
 }
 
-/// Encodes a byte for a query. RFC 3986 §2.3: unreserved characters stay unchanged, and all other bytes are
-/// percent-encoded.
+/// Encodes a byte for a query.
 pub(super) fn encoded(byte: u8) -> String {
-    match byte {
-        b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => {
-            char::from(byte).to_string()
-        }
-        _ => format!("%{byte:02X}"),
-    }
+    percent_encoded([byte])
 }
 
 #[cfg(test)]

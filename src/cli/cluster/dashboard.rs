@@ -7,10 +7,11 @@
 //! know the key in the printed address, which the page sends in a header. A cookie wouldn't do, because browsers send it to
 //! all ports of this machine.
 
-use std::{convert::Infallible, fmt::Write as _, net::Ipv4Addr, sync::Arc, time::Duration};
+use std::{convert::Infallible, net::Ipv4Addr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use clap::Args;
+use data_encoding::HEXLOWER;
 use http_body_util::{BodyExt as _, Either, Full, Limited};
 use hyper::{
     Method, Request, Response, StatusCode, Uri,
@@ -94,10 +95,7 @@ impl DashboardArgs {
         let listener =
             TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await.map_err(cannot_listen)?;
         let port = listener.local_addr().map_err(cannot_listen)?.port();
-        let key = random_bytes::<16>()?.iter().fold(String::new(), |mut key, byte| {
-            _ = write!(key, "{byte:02x}");
-            key
-        });
+        let key = HEXLOWER.encode(&random_bytes::<16>()?);
         session.end(&report(&format!("http://127.0.0.1:{port}/?key={key}")), Exit::OK)?;
         let proxy = Arc::new(Proxy { client: session.client.clone(), port, key });
         match serve(&listener, &proxy).await {}

@@ -22,7 +22,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use self::cells::Column;
 pub(crate) use self::{error::ImportError, format::JobReader, parsed_job::ParsedJob};
-use super::decoded::{DecodingReader, Source};
+use super::decoded::{Source, text_reader};
 use crate::{
     cli::{
         base::Failure,
@@ -165,8 +165,7 @@ pub(crate) fn jobs_of(
     file: &Path,
     progress: &ProgressBar,
 ) -> Result<JobReader, ImportError> {
-    let decoded =
-        |source| DecodingReader::new(source).map_err(|error| ImportError::of_io(1, error));
+    let decoded = |source| text_reader(source).map_err(|error| ImportError::of_io(1, error));
     let mut skipped = Vec::new();
     let text = Box::new(decoded(Box::new(source) as Source)?);
     let mut jobs = JobReader::of(text, file, &mut skipped)?;

@@ -57,6 +57,6 @@ fn hosts(config: &Config) -> Vec<String> {
 /// Reads the file with the access tokens.
 pub(super) fn access(config: &Config) -> Result<Option<FileTokens>, Failure> {
     let Some(file) = &config.access_file else { return Ok(None) };
-    let access = text_of(&read("access_file", file)?).and_then(FileTokens::parse);
+    let access = text_of(&read("access_file", file)?).and_then(|text| FileTokens::parse(&text));
     access.map(Some).map_err(|reason| unusable("access_file", file, &reason))
 }

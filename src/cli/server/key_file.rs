@@ -78,7 +78,8 @@ impl KeyFileWatcher {
 
     /// Loads the keys in `content`, if they are a step of a rotation. Fails if another file is in the way.
     fn load(&self, content: &[u8], loaded: &[String]) -> Result<(), Failure> {
-        let Some(keyring) = text_of(content).ok().and_then(|text| Keyring::parse(text).ok()) else {
+        let Some(keyring) = text_of(content).ok().and_then(|text| Keyring::parse(&text).ok())
+        else {
             return Ok(());
         };
         let keys: Vec<ClusterKey> = keyring.keys().iter().map(ClusterKey::derive).collect();

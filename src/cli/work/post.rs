@@ -177,6 +177,6 @@ fn read_secret(file: &str) -> Result<String, String> {
         ),
         Err(error) => Err(format!("cannot read {file}: {error}")),
         Ok(length) if length as u64 > FILE_BYTES_MAX => Err(format!("{file} is larger than 4 KiB")),
-        Ok(_) => text_of(&bytes).map(str::to_owned).map_err(|problem| format!("{file} {problem}")),
+        Ok(_) => text_of(&bytes).map_err(|problem| format!("{file} {problem}")),
     }
 }

@@ -3,7 +3,7 @@
 use std::io::Read;
 
 use bytes::Bytes;
-use flate2::bufread::{DeflateDecoder, MultiGzDecoder, ZlibDecoder};
+use flate2::bufread::{MultiGzDecoder, ZlibDecoder};
 use hyper::{HeaderMap, header::CONTENT_ENCODING};
 use tokio::task::yield_now;
 
@@ -71,24 +71,17 @@ impl ContentEncoding {
     fn reader(self, packed: &[u8]) -> Box<dyn Read + Send + '_> {
         match self {
             Self::Gzip => Box::new(MultiGzDecoder::new(packed)),
-            Self::Deflate if has_zlib_head(packed) => Box::new(ZlibDecoder::new(packed)),
-            Self::Deflate => Box::new(DeflateDecoder::new(packed)),
+            // RFC 9110 §8.4.1.2: `deflate` is the zlib format.
+            Self::Deflate => Box::new(ZlibDecoder::new(packed)),
         }
     }
 
     fn broken(self, problem: &std::io::Error) -> ApiError {
-        let name = if self == Self::Gzip { "gzip" } else { "deflate" };
+        let name = if self == Self::Gzip { "gzip" } else { "deflate (the zlib format)" };
         let error =
             format!("The body isn't valid {name}, which `Content-Encoding` names: {problem}.");
         ApiError::new(Code::InvalidJson, error).with("field", "body")
     }
-}
-
-/// Whether the data begins with a zlib header (RFC 1950 §2.2). RFC 9110 §8.4.1.2 requires the header,
-/// and notes that some clients leave it out.
-fn has_zlib_head(packed: &[u8]) -> bool {
-    matches!(packed, [method, flags, ..]
-        if method & 0x0f == 8 && (u16::from(*method) << 8 | u16::from(*flags)) % 31 == 0)
 }
 
 #[cfg(test)]
@@ -139,22 +132,27 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn every_form_of_gzip_and_deflate_is_unpacked() {
+    async fn gzip_and_zlib_are_unpacked() {
         let mut zlib = ZlibEncoder::new(Vec::new(), Compression::fast());
         zlib.write_all(JSON).unwrap();
-        let mut raw = DeflateEncoder::new(Vec::new(), Compression::fast());
-        raw.write_all(JSON).unwrap();
         for (encoding, packed) in [
             (ContentEncoding::Gzip, gzip(JSON)),
             (ContentEncoding::Gzip, [gzip(&JSON[..5]), gzip(&JSON[5..])].concat()),
             (ContentEncoding::Deflate, zlib.finish().unwrap()),
-            (ContentEncoding::Deflate, raw.finish().unwrap()),
         ] {
             assert_eq!(unpack(encoding, &packed).await.unwrap(), JSON);
             let cut = unpack(encoding, &packed[..packed.len() - 1]).await;
             assert!(cut.is_err() || encoding == ContentEncoding::Deflate, "{encoding:?}");
         }
         assert_eq!(unpack(ContentEncoding::Gzip, JSON).await.unwrap_err().code, Code::InvalidJson);
+    }
+
+    #[tokio::test]
+    async fn deflate_without_a_zlib_header_is_refused() {
+        let mut raw = DeflateEncoder::new(Vec::new(), Compression::fast());
+        raw.write_all(JSON).unwrap();
+        let refused = unpack(ContentEncoding::Deflate, &raw.finish().unwrap()).await.unwrap_err();
+        assert!(refused.error.contains("the zlib format"), "{}", refused.error);
     }
 
     // Situation: a body that decompresses to a thousand times its size. Claim: decompression stops at

@@ -1,7 +1,6 @@
 //! The settings file and the key file.
 
 use std::{
-    borrow::Cow,
     collections::BTreeMap,
     fmt::Write as _,
     fs, io,
@@ -179,7 +178,8 @@ pub(super) fn read_old(
         }
         Err(_) => return Ok(BTreeMap::new()),
     };
-    let text = text_of(&bytes).map_or_else(|_| String::from_utf8_lossy(&bytes), Cow::Borrowed);
+    let text = text_of(&bytes)
+        .map_err(|problem| Failure::usage(format!("{} {problem}", file.display())))?;
     let values = |text: &str| ConfigFile::parse(&file, text).ok().map(|parsed| parsed.values);
     let mut old =
         values(&text).unwrap_or_else(|| text.lines().filter_map(values).flatten().collect());

@@ -2,9 +2,9 @@
 
 use std::io;
 
-use crate::cli::{
-    base::{Exit, Failure},
-    input::decoded::DecodeError,
+use crate::{
+    cli::base::{Exit, Failure},
+    config::DecodeError,
 };
 
 /// The error that ends the reading of a file.
@@ -34,7 +34,7 @@ pub(crate) enum ImportError {
 impl ImportError {
     /// Converts an error of the source at this line.
     pub(super) fn of_io(line: u64, source: io::Error) -> Self {
-        match source.get_ref().and_then(|inner| inner.downcast_ref::<DecodeError>()) {
+        match DecodeError::inside(&source) {
             Some(DecodeError { line: Some(line), .. }) => {
                 Self::Bad { line: *line, reason: source.to_string() }
             }

@@ -42,15 +42,10 @@ impl JobReader {
         file: &Path,
         notes: &mut Vec<String>,
     ) -> Result<Self, ImportError> {
-        let first = {
-            let beginning = text.fill_buf().map_err(|error| ImportError::of_io(1, error))?;
-            let beginning = String::from_utf8_lossy(beginning);
-            beginning.chars().find(|letter| !matches!(letter, '\u{feff}' | '\0'..=' '))
-        };
-        if matches!(first, None | Some('{' | '[')) {
-            return Ok(Self::Json(ObjectReader::new(text)));
-        }
         let mut bytes = Vec::new();
+        if matches!(first_letter(&mut text, &mut bytes)?, None | Some('{' | '[')) {
+            return Ok(Self::Json(ObjectReader::new(Box::new(Cursor::new(bytes).chain(text)))));
+        }
         let read = (&mut text).take(BEGINNING_BYTES).read_to_end(&mut bytes);
         let length = read.map_err(|error| ImportError::of_io(1, error))?;
         let is_whole = (length as u64) < BEGINNING_BYTES;
@@ -116,6 +111,22 @@ impl JobReader {
     }
 }
 
+/// Returns the first letter that isn't blank, without waiting for more text. Moves the blank pieces before it to `bytes`.
+fn first_letter(text: &mut TextReader, bytes: &mut Vec<u8>) -> Result<Option<char>, ImportError> {
+    while (bytes.len() as u64) < BEGINNING_BYTES {
+        let piece = text.fill_buf().map_err(|error| ImportError::of_io(1, error))?;
+        let is_blank = |letter: &char| matches!(letter, '\u{feff}' | '\0'..=' ');
+        let letter = String::from_utf8_lossy(piece).chars().find(|letter| !is_blank(letter));
+        if letter.is_some() || piece.is_empty() {
+            return Ok(letter);
+        }
+        let length = piece.len();
+        bytes.extend_from_slice(piece);
+        text.consume(length);
+    }
+    Ok(None)
+}
+
 fn name(file: &Path) -> FormatHint {
     let name = file.file_name().unwrap_or_default().to_string_lossy().to_ascii_lowercase();
     let name = name.strip_suffix(".gz").unwrap_or(&name);
@@ -148,6 +159,15 @@ mod tests {
             Ok(found)
         };
         read().map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn blank_lines_that_arrive_first_do_not_decide_the_format() {
+        for (rest, line) in [("a,b\nx,1\n", 4), ("{\"a\":\"x\"}\n", 3)] {
+            let text = Box::new(b"\r\n\r\n".chain(rest.as_bytes()));
+            let mut jobs = JobReader::of(text, Path::new("-"), &mut Vec::new()).unwrap();
+            assert_eq!(jobs.next().unwrap().unwrap().line, line);
+        }
     }
 
     #[test]
