@@ -30,7 +30,7 @@ timed out, 6 denied, 7 the awaited job didn't complete, 8 nothing to claim, 9 th
 10 a wait timed out, 130 interrupted.
 To begin:
   queue serve                       start a server on this machine
-  queue add --payload '{\"n\": 1}'    add a job, and print its id
+  queue add mail '{\"to\": \"a\"}'      add a job, and print its id
   queue worker -- cat               run a command for each job
   queue get ID                      show a job and its result";
 
@@ -256,6 +256,5 @@ mod tests {
         let error = Cli::try_parse_from(["queue", "add", "--priorty", "3"]).unwrap_err();
         assert_eq!(error.exit_code(), 2);
         assert!(error.to_string().contains("--priority"), "{error}");
-        assert!(Cli::try_parse_from(["queue", "claim"]).is_err(), "a worker is required");
     }
 }

@@ -143,7 +143,7 @@ fn run(
                 unreachable!("they need no runtime, or have one of their own")
             }
             Command::Add(args) => interruptible(args.run(&session)).await,
-            Command::Claim(args) => interruptible(args.run(&session)).await,
+            Command::Claim(args) => interruptible(args.run(&session, environment)).await,
             Command::Complete(args) => interruptible(args.run(&session)).await,
             Command::Fail(args) => interruptible(args.run(&session)).await,
             Command::Release(args) => interruptible(args.run(&session)).await,

@@ -12,7 +12,14 @@ use super::args::Cli;
 /// Other programs' commands and flags, and ours. The first one that exists at that place is suggested.
 const SYNONYMS: &[(&[&str], &[&str])] = &[
     (&["add", "create", "enqueue", "push", "submit", "call"], &["add", "set", "create"]),
-    (&["jobs", "tasks", "ls"], &["list"]),
+    (&["put", "publish", "produce", "insert"], &["add", "set", "create"]),
+    (&["dequeue", "pop", "pull", "poll", "fetch", "take", "reserve", "lease"], &["claim"]),
+    (&["ack", "acknowledge", "done", "finish", "succeed"], &["complete"]),
+    (&["nack", "nak", "reject", "bury"], &["fail"]),
+    (&["requeue", "unclaim", "abandon", "snooze"], &["release"]),
+    (&["extend", "renew", "touch", "keepalive"], &["heartbeat"]),
+    (&["consume", "subscribe", "process"], &["worker"]),
+    (&["jobs", "tasks", "ls", "peek"], &["list"]),
     (&["show", "describe", "result", "job"], &["get"]),
     (&["revoke", "remove", "delete", "rm", "kill"], &["cancel", "delete", "revoke"]),
     (&["beat", "cron"], &["schedule"]),
@@ -80,6 +87,15 @@ mod tests {
     fn other_queues_words_lead_to_ours() {
         for (line, tip) in [
             ("queue enqueue", "use 'add'"),
+            ("queue push mail {}", "use 'add'"),
+            ("queue publish mail {}", "use 'add'"),
+            ("queue dequeue mail", "use 'claim'"),
+            ("queue pop", "use 'claim'"),
+            ("queue ack a 12", "use 'complete'"),
+            ("queue nack a 12", "use 'fail'"),
+            ("queue requeue a 12", "use 'release'"),
+            ("queue extend a 12", "use 'heartbeat'"),
+            ("queue consume mail", "use 'worker'"),
             ("queue -o json jobs", "use 'list'"),
             ("queue show a", "use 'get'"),
             ("queue schedule add x", "use 'set'"),

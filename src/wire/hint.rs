@@ -3,7 +3,7 @@
 //! The short form of `add` puts all unknown fields into the payload, and accepts any number as a time. Programs rely
 //! on both, so the server accepts typos, and the response has a hint. A hint requires both a name (or time) that is
 //! similar to the right one and a value that would fit. So ordinary payloads whose words resemble a job's fields get
-//! no hints.
+//! no hints. The exceptions are `id` and `type`, which always get one.
 
 use std::{
     any::TypeId,
@@ -30,7 +30,9 @@ const NAME_BYTES_MAX: usize = 32;
 /// Short names and other queues' names that the rules below don't recognize.
 const SHORT_FOR: [(&str, &str); 3] =
     [("prio", "priority"), ("tag", "tags"), ("countdown", "delay_ms")];
-/// Further names of other queues. Payloads use them too, so only errors mention them.
+/// The names that the command line and the clients have for fields. Only these exact spellings get a hint.
+const CLIENT_NAMES: [(&str, &str); 2] = [("id", "work_id"), ("type", "work_type")];
+/// Further names of other queues. Payloads use them too, so errors mention them, and hints don't.
 const FOREIGN_NAMES: [(&[&str], &str); 7] = [
     (&["eta"], "run_at_ms"),
     (&["attempts", "retries", "maxretries", "retryfor"], "max_attempts"),
@@ -228,10 +230,12 @@ pub(super) fn of_short_form<'job>(
             let is_meant = field.wanted != Wanted::Anything && field.wanted.fits(value);
             return (is_meant && field.allowed != Allowed::Always).then(|| field.hint());
         }
-        let JobField { name: known, wanted, .. } = known(name)?;
+        let known = match CLIENT_NAMES.iter().find(|(client_name, _)| *client_name == name) {
+            Some((_, known)) => *known,
+            None => known(name).filter(|field| field.wanted.fits(value))?.name,
+        };
         // If the request also has the right field, this one isn't a typo.
-        let is_slip = wanted.fits(value) && !names.contains(&known);
-        is_slip.then(|| {
+        (!names.contains(&known)).then(|| {
             format!(
                 "`{name}` isn't a job field, so it went into the payload. Did you mean `{known}`?"
             )

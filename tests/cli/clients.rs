@@ -237,7 +237,7 @@ fn a_wrong_command_line_is_usage_with_a_hint_and_sends_nothing() {
         (&["clam"], "claim"),
         (&["add", "--payload", "hello"], "is not JSON"),
         (&["add", "--delay", "5"], "5s"),
-        (&["complete", "a"], "--token"),
+        (&["complete", "a"], "TOKEN is missing"),
         (&["leader", "--timeout", "9"], "has no unit"),
     ] {
         let stderr = user.queue(words).stderr(2);
@@ -251,7 +251,7 @@ fn a_wrong_command_line_is_usage_with_a_hint_and_sends_nothing() {
 fn help_is_short_and_shows_examples() {
     let user = User::new();
     let help = user.queue(&["-h"]).with_code(0);
-    assert!(help.contains("queue add --payload") && help.contains("Exit codes"), "{help}");
+    assert!(help.contains("queue add mail") && help.contains("Exit codes"), "{help}");
     assert!(help.lines().count() <= 98, "{} lines", help.lines().count());
     let version = user.queue(&["--version"]).with_code(0);
     assert!(version.starts_with("queue ") && version.contains("log version"), "{version}");

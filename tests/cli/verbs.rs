@@ -1,10 +1,15 @@
 //! The contract of the client verbs: each flag does what it says, and each end has its code.
 
-use std::{io::Write as _, process::Stdio};
+use std::{
+    collections::BTreeSet,
+    io::Write as _,
+    path::Path,
+    process::{Command, Stdio},
+};
 
 use serde_json::{Value, json};
 
-use crate::harness::{Server, User, finish, two_ports};
+use crate::harness::{CommandOutput, Server, User, finish, two_ports};
 
 /// A user whose commands find the server.
 fn user_and_server() -> (User, Server) {
@@ -23,6 +28,95 @@ fn claim(user: &User, words: &[&str]) -> Value {
     let claim = [&["claim", "--worker", "w", "-o", "json"], words].concat();
     let response: Value = serde_json::from_str(&user.queue(&claim).with_code(0)).unwrap();
     response["work"].clone()
+}
+
+/// Runs a script that finds `queue` and the server, and stops at the first error.
+fn shell(user: &User, server: &Server, script: &str) -> CommandOutput {
+    let built = Path::new(env!("CARGO_BIN_EXE_queue")).parent().unwrap();
+    let mut command = Command::new("bash");
+    command
+        .args(["-ec", script])
+        .env_clear()
+        .env("PATH", format!("{}:{}", built.display(), std::env::var("PATH").unwrap()))
+        .env("HOME", user.home.path())
+        .env("QUEUE_ADDR", &server.address)
+        .current_dir(user.home.path())
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    finish(command.spawn().unwrap())
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_readme_adds_claims_and_completes_a_job() {
+    let (user, server) = user_and_server();
+    let (_, rest) = include_str!("../../README.md").split_once("<!-- verbs -->\n```sh\n").unwrap();
+    let (script, _) = rest.split_once("```").unwrap();
+    let printed = shell(&user, &server, script).with_code(0);
+    let shown = job(&user, printed.lines().next().unwrap());
+    assert_eq!(shown["queue"], "mail");
+    assert_eq!(shown["payload"], json!({"to": "a"}));
+    assert_eq!(shown["state"], "completed");
+}
+
+#[test]
+#[ignore = "slow"]
+fn each_verb_takes_the_output_of_claim_quoted_or_not() {
+    let (user, server) = user_and_server();
+    let script = r#"
+        echo '[1]' | queue add mail - --id j
+        job=$(queue claim mail)
+        queue heartbeat $job
+        queue heartbeat "$job"
+        queue release $job
+        queue fail $(queue claim mail) --retry-in 1ms
+        queue complete "$(queue claim mail --wait 20s)" --result 7"#;
+    let printed = shell(&user, &server, script).with_code(0);
+    assert_eq!(printed, "j\nextended\nextended\nreleased\nretrying\ncompleted");
+    assert_eq!(job(&user, "j")["payload"], json!([1]));
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_empty_claim_never_settles_the_job_of_the_script() {
+    let (user, server) = user_and_server();
+    user.queue(&["add", "--id", "own"]).with_code(0);
+    let token = &claim(&user, &["--lease", "1h"])["token"];
+    for verb in ["complete", "fail", "release", "heartbeat"] {
+        let script = format!(
+            "export QUEUE_WORK_ID=own QUEUE_TOKEN={token}; queue {verb} $(queue claim mail)"
+        );
+        let stderr = shell(&user, &server, &script).stderr(2);
+        assert!(stderr.contains("no job was given"), "{stderr}");
+    }
+    assert_eq!(job(&user, "own")["state"], "claimed");
+}
+
+#[test]
+#[ignore = "slow"]
+fn concurrent_claims_without_a_name_keep_their_own_jobs() {
+    let (user, _server) = user_and_server();
+    let start_claim =
+        |queue| user.command(&["claim", queue, "--wait", "20s", "--lease", "1h"]).spawn().unwrap();
+    let mut killed_claim = start_claim("idle");
+    let claims: Vec<_> = (0..4).map(|_| start_claim("mail")).collect();
+    for _ in &claims {
+        user.queue(&["add", "mail"]).with_code(0);
+    }
+    let lines: BTreeSet<_> = claims.into_iter().map(|claim| finish(claim).with_code(0)).collect();
+    assert_eq!(lines.len(), 4);
+
+    // The servers requeue the jobs of a dead worker within a second.
+    killed_claim.kill().unwrap();
+    killed_claim.wait().unwrap();
+    user.queue(&["claim", "mail", "--wait", "2s"]).with_code(8);
+
+    for line in &lines {
+        assert_eq!(user.queue(&["complete", line]).with_code(0), "completed");
+    }
+    let workers = user.queue(&["workers"]).with_code(0);
+    assert!(workers.ends_with("-cli") && workers.lines().count() == 1, "{workers}");
 }
 
 #[test]
@@ -74,7 +168,7 @@ fn claim_serves_the_queues_it_names_in_their_order() {
     assert_eq!(claim(&user, &["c", "b"])["work_id"], "b");
     assert_eq!(job(&user, "b")["node_id"], "w");
     user.queue(&["claim", "c", "b", "--worker", "w"]).with_code(8);
-    user.queue(&["claim"]).stderr(2);
+    assert!(user.queue(&["claim"]).with_code(0).starts_with("a "));
 }
 
 #[test]

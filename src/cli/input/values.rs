@@ -15,7 +15,7 @@ use crate::{
     config,
 };
 
-/// Reads `given` and checks that it is JSON of at most `bytes_max` bytes. Keeps the text unchanged.
+/// Reads `given` and checks that it is JSON of at most `bytes_max` bytes. Keeps the text unchanged. Errors begin with `flag`.
 pub(crate) fn json(flag: &str, given: &str, bytes_max: usize) -> Result<Box<RawValue>, Failure> {
     let text = match given.strip_prefix('@') {
         Some(path) => std::fs::File::open(path)
@@ -37,7 +37,9 @@ pub(crate) fn json(flag: &str, given: &str, bytes_max: usize) -> Result<Box<RawV
     }
     RawValue::from_string(text.trim().to_owned()).map_err(|problem| {
         let hint = if Path::new(given).is_file() {
-            format!("to read the file, write {flag} @{given}")
+            format!("to read the file, write @{given}")
+        } else if given.starts_with(['{', '[']) {
+            "put single quotes around it, and double quotes inside: '{\"to\": \"a\"}'".to_owned()
         } else {
             "text needs JSON quotes: '\"text\"'".to_owned()
         };
@@ -153,7 +155,7 @@ mod tests {
         let refused = json("--payload", "@/nonexistent", 99).unwrap_err().render(false);
         assert!(refused.contains("cannot read /nonexistent"), "{refused}");
         let forgot = json("--payload", &path.display().to_string(), 99).unwrap_err().render(false);
-        assert!(forgot.contains(&format!("--payload {given}")), "{forgot}");
+        assert!(forgot.contains(&format!("write {given}")), "{forgot}");
         std::fs::write(&path, "\u{feff}[1]\r\n").unwrap();
         assert_eq!(json("--payload", &given, 99).unwrap().get(), "[1]", "as Windows saves it");
     }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use serde_json::value::RawValue;
 
-use super::{batch::JobBatch, get, import};
+use super::{add_words::AddWords, batch::JobBatch, get, import};
 use crate::{
     cli::{
         base::{Exit, Failure},
@@ -23,6 +23,13 @@ use crate::{
     queue::{GroupName, JobId, KEY_BYTES_MAX, OnDuplicate, QueueName, ShareName, WorkType},
     wire::{AddRequest, AddResponse, Need, PAYLOAD_BYTES_MAX},
 };
+
+const EXAMPLES: &str = "\
+Examples:
+  queue add mail '{\"to\": \"a\"}'
+  queue add '{\"n\": 1}' --wait              in the queue `default`; show the result
+  queue add mail @letter.json --delay 1h   with the payload in a file
+  queue add mail --file letters.csv        one job for each row";
 
 /// Options of a new job.
 #[derive(Debug, Args)]
@@ -83,14 +90,10 @@ enum DuplicatePolicy {
 
 /// Add a job, or a file of jobs; prints the id.
 #[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
 pub(crate) struct AddArgs {
-    /// Queue to add the job to; with `--file`, for jobs that name none [default: default].
-    #[arg(value_name = "QUEUE", value_parser = QueueName::parse)]
-    queue: Option<QueueName>,
-    /// The queue as a flag, as in other commands.
-    #[arg(long = "queue", value_name = "QUEUE", value_parser = QueueName::parse, hide = true,
-          conflicts_with = "queue")]
-    named_queue: Option<QueueName>,
+    #[command(flatten)]
+    words: AddWords,
     #[command(flatten)]
     job: JobArgs,
     /// Use this job id, which makes the add idempotent [default: a new id].
@@ -145,7 +148,7 @@ fn unique_key(text: &str) -> Result<String, String> {
 
 impl AddArgs {
     pub(crate) async fn run(mut self, session: &Session) -> Result<Exit, Failure> {
-        if let Some(file) = self.file.take() {
+        if let Some(file) = self.file.clone() {
             let (batch, import_id) = (self.batch.take(), self.import_id.take());
             let (wait, in_flight) = (self.wait, usize::from(self.in_flight));
             let defaults = JobDefaults { retry_for: self.job.retry_for, job: self.request()? };
@@ -189,7 +192,7 @@ impl AddArgs {
 
     /// Returns a note if the queue has the name of a file in this folder: `--file` may be missing.
     fn missing_flag_note(&self) -> Option<String> {
-        let name = self.queue.as_ref().map(QueueName::as_str)?;
+        let name = self.words.lone_queue()?;
         let is_file = name.contains('.') && self.job.payload.is_none() && Path::new(name).is_file();
         is_file.then(|| {
             format!("note: this adds one job to the queue `{name}`. To add the jobs in the file `{name}`, run: queue add --file {name}\n")
@@ -197,7 +200,14 @@ impl AddArgs {
     }
 
     fn request(self) -> Result<AddRequest, Failure> {
-        let mut request = self.job.request(self.queue.or(self.named_queue))?;
+        let file_flag = self.file.as_ref().map(|_| "--file");
+        let payload_flag = self.job.payload.as_ref().map(|_| "--payload");
+        let words = self.words.resolve(file_flag.or(payload_flag))?;
+
+        let mut request = self.job.request(words.queue)?;
+        if let Some(given) = &words.payload {
+            request.payload = Some(positional_payload(given)?);
+        }
         request.work_id = self.id;
         request.unique = self.unique;
         request.on_duplicate = self.on_duplicate.map(|mode| match mode {
@@ -243,6 +253,17 @@ impl JobArgs {
         };
         Ok(self.retry_for.into_iter().fold(request, AddRequest::retry_for))
     }
+}
+
+/// Reads the payload argument. If it names a file, that may be a file of many jobs.
+fn positional_payload(given: &str) -> Result<Box<RawValue>, Failure> {
+    input::json("the payload", given, PAYLOAD_BYTES_MAX).map_err(|failure| {
+        let file = given.strip_prefix('@').unwrap_or(given);
+        if file != "-" && !Path::new(file).is_file() {
+            return failure;
+        }
+        failure.map_message(|why| format!("{why}. To add many jobs, use --file {file}"))
+    })
 }
 
 fn nothing() -> Box<RawValue> {
@@ -326,14 +347,38 @@ mod tests {
         assert_eq!(parse(&["--wait=2s", "mail"]).unwrap().wait, Some(Duration::from_secs(2)));
         let waits_forever = parse(&["--wait", "mail"]).unwrap();
         assert!(waits_forever.wait > Some(Duration::from_hours(1000)));
-        assert_eq!(waits_forever.queue.unwrap().as_str(), "mail");
+        assert_eq!(waits_forever.words.lone_queue(), Some("mail"));
     }
 
     #[test]
     fn the_queue_may_be_named_as_other_commands_have_it() {
         let request = parse(&["--queue", "mail"]).unwrap().request().unwrap();
         assert_eq!(request.queue.unwrap().as_str(), "mail");
-        assert!(parse(&["letters", "--queue", "mail"]).is_err());
+        assert!(parse(&["letters", "--queue", "mail"]).unwrap().request().is_err());
+    }
+
+    #[test]
+    fn a_payload_argument_makes_the_same_request_as_the_flag() {
+        let json =
+            |words| serde_json::to_string(&parse(words).unwrap().request().unwrap()).unwrap();
+        assert_eq!(
+            json(&["mail", "{\"b\": 1}", "--share", "s"]),
+            json(&["mail", "--payload", "{\"b\": 1}", "--share", "s"])
+        );
+    }
+
+    #[test]
+    fn a_wrong_payload_argument_is_refused_with_the_fix() {
+        for (words, fix) in [
+            (&["mail", "{to:a}"][..], "single quotes"),
+            (&["mail", "hello"], "JSON quotes"),
+            (&["mail", "Cargo.toml"], "--file Cargo.toml"),
+            (&["mail", "1", "--payload", "2"], "with --payload"),
+            (&["mail", "1", "--file", "x"], "with --file"),
+        ] {
+            let failure = parse(words).unwrap().request().unwrap_err();
+            assert!(failure.message().contains(fix), "{failure:?}");
+        }
     }
 
     #[test]

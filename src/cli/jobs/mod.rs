@@ -1,6 +1,7 @@
 //! The commands that add, find and change jobs.
 
 pub(crate) mod add;
+mod add_words;
 mod batch;
 mod bulk;
 pub(crate) mod cancel;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::Args;
 
+use super::names::claim_name;
 use crate::{
     cli::{
         base::{Exit, Failure},
@@ -14,13 +15,23 @@ use crate::{
         },
         session::Session,
     },
-    config,
+    config::{self, ProcessEnvironment},
     queue::{QueueName, WorkType, WorkerId},
     wire::{ClaimRequest, Resource, Work},
 };
 
+const EXAMPLES: &str = "\
+Examples:
+  queue complete $(queue claim mail)
+  while job=$(queue claim mail --wait 20s); do ./send && queue complete \"$job\"; done
+  queue claim mail -o json    with the payload
+
+Prints ID TOKEN for each job, which `queue complete`, `fail`, `heartbeat` and `release` take. Exits
+with 8 if there is no job. A job stays claimed after this command exits, until its lease expires.";
+
 /// Claim jobs for a worker; prints `id token`, or exits with 8 if there are none.
 #[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
 pub(crate) struct ClaimArgs {
     /// Claim from these queues, in strict order [default: all queues, highest
     /// priority first].
@@ -30,9 +41,9 @@ pub(crate) struct ClaimArgs {
     #[arg(long = "queue", value_name = "QUEUE", value_parser = QueueName::parse, hide = true,
           conflicts_with = "queues")]
     named_queues: Vec<QueueName>,
-    /// Name of the worker that will hold the jobs.
+    /// Name of the worker that will hold the jobs [default: the host name, followed by -cli].
     #[arg(long, value_name = "NAME", value_parser = WorkerId::parse)]
-    worker: WorkerId,
+    worker: Option<WorkerId>,
     /// Claim only jobs of this type; may be repeated.
     #[arg(long = "type", value_name = "TYPE", value_parser = WorkType::parse)]
     work_types: Vec<WorkType>,
@@ -55,7 +66,12 @@ pub(crate) struct ClaimArgs {
 }
 
 impl ClaimArgs {
-    pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
+    pub(crate) async fn run(
+        self,
+        session: &Session,
+        environment: &ProcessEnvironment,
+    ) -> Result<Exit, Failure> {
+        let worker = self.worker.unwrap_or_else(|| claim_name(environment.host_name.as_deref()));
         let claim = ClaimRequest {
             queues: [self.queues, self.named_queues].concat(),
             work_types: self.work_types,
@@ -64,7 +80,7 @@ impl ClaimArgs {
             capacity: needs::capacity(self.capacity),
             rank: self.rank,
             max: self.max,
-            ..ClaimRequest::new(self.worker)
+            ..ClaimRequest::new(worker)
         };
         let (items, body) = if self.max.is_some() {
             let response = session.client.claim_batch(claim).await?;

@@ -13,8 +13,14 @@ use crate::{
     wire::{CompleteRequest, RESULT_BYTES_MAX},
 };
 
+const EXAMPLES: &str = "\
+Examples:
+  queue complete $(queue claim mail)
+  queue complete letter-7 4712 --result '{\"sent\": true}'";
+
 /// Mark a claimed job as completed.
 #[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
 pub(crate) struct CompleteArgs {
     #[command(flatten)]
     holding: settle::ClaimedJobArgs,
@@ -25,10 +31,11 @@ pub(crate) struct CompleteArgs {
 
 impl CompleteArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
+        let job = self.holding.job()?;
         let read = |given: String| input::json("--result", &given, RESULT_BYTES_MAX);
         let request = CompleteRequest {
-            work_id: self.holding.work_id,
-            token: self.holding.token,
+            work_id: job.work_id,
+            token: job.token,
             result: self.result.map(read).transpose()?,
             then: vec![],
         };

@@ -16,8 +16,14 @@ use crate::{
     wire::FailRequest,
 };
 
+const EXAMPLES: &str = "\
+Examples:
+  queue fail $(queue claim mail) --error 'no such address'
+  queue fail \"$QUEUE_WORK_ID\" \"$QUEUE_TOKEN\" --no-retry    in a job's script";
+
 /// Report that a claimed job failed; it is retried while it has attempts left.
 #[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
 pub(crate) struct FailArgs {
     #[command(flatten)]
     holding: settle::ClaimedJobArgs,
@@ -37,9 +43,10 @@ pub(crate) struct FailArgs {
 
 impl FailArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
+        let job = self.holding.job()?;
         let request = FailRequest {
-            work_id: self.holding.work_id,
-            token: self.holding.token,
+            work_id: job.work_id,
+            token: job.token,
             error: self.error,
             retry: self.no_retry.then_some(false),
             retry_in_ms: self.retry_in.map(input::milliseconds),

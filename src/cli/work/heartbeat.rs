@@ -17,8 +17,14 @@ use crate::{
     wire::{HeartbeatItem, HeartbeatRequest, HeartbeatResponse, HeartbeatStatus, RESULT_BYTES_MAX},
 };
 
+const EXAMPLES: &str = "\
+Examples:
+  job=$(queue claim mail)
+  queue heartbeat \"$job\" --lease 5m --progress '{\"percent\": 50}'";
+
 /// Extend the lease of a claimed job; exit code 4 if the lease was lost or the job was cancelled.
 #[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
 pub(crate) struct HeartbeatArgs {
     #[command(flatten)]
     holding: settle::ClaimedJobArgs,
@@ -32,10 +38,11 @@ pub(crate) struct HeartbeatArgs {
 
 impl HeartbeatArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
+        let job = self.holding.job()?;
         let read = |given: String| input::json("--progress", &given, RESULT_BYTES_MAX);
         let beat = HeartbeatItem {
-            work_id: self.holding.work_id,
-            token: self.holding.token,
+            work_id: job.work_id,
+            token: job.token,
             lease_ms: self.lease.map(input::milliseconds),
             progress: self.progress.map(read).transpose()?,
         };

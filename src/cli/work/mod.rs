@@ -10,6 +10,7 @@ mod gossiping;
 pub(crate) mod heartbeat;
 mod lease;
 mod liveness;
+mod names;
 mod post;
 pub(crate) mod release;
 pub(crate) mod resume;

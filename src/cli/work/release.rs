@@ -16,8 +16,14 @@ use crate::{
     wire::ReleaseRequest,
 };
 
+const EXAMPLES: &str = "\
+Examples:
+  queue release $(queue claim mail)
+  queue release letter-7 4712 --delay 10m";
+
 /// Release a claimed job to its queue without using an attempt.
 #[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
 pub(crate) struct ReleaseArgs {
     #[command(flatten)]
     holding: settle::ClaimedJobArgs,
@@ -37,9 +43,10 @@ pub(crate) struct ReleaseArgs {
 
 impl ReleaseArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
+        let job = self.holding.job()?;
         let request = ReleaseRequest {
-            work_id: self.holding.work_id,
-            token: self.holding.token,
+            work_id: job.work_id,
+            token: job.token,
             reason: self.reason,
             unstarted: self.unstarted,
             delay_ms: self.delay.map(input::milliseconds),

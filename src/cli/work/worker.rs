@@ -14,13 +14,13 @@ use tokio::{
     sync::{mpsc, watch},
     time::timeout,
 };
-use ulid::Ulid;
 
 use super::{
     child,
     event_printer::EventPrinter,
     gossiping::{GossipArgs, WorkerGossip},
     liveness::LivenessFile,
+    names::generated_name,
     post::PostArgs,
 };
 use crate::{
@@ -42,8 +42,6 @@ use crate::{
 
 /// How long a server may take to say whether an earlier worker had this name.
 const PREDECESSOR_TIMEOUT: Duration = Duration::from_secs(1);
-/// How much of the host's name becomes part of a worker's name.
-const HOST_BYTES_MAX: usize = 80;
 /// How long to wait for the last messages to be written.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -294,16 +292,6 @@ fn startup_line(options: &WorkerOptions, addresses: &str) -> String {
     format!(
         "worker {worker} (session {session}) of {addresses}; queues: {queues}; types: {types}; concurrency: {slots}\n"
     )
-}
-
-/// Returns a unique name: containers may share the names of their hosts and their process ids.
-fn generated_name(host: Option<&str>, process: u32) -> WorkerId {
-    let host: String = host.unwrap_or("worker").chars().take(HOST_BYTES_MAX).collect();
-    let is_allowed = |sign: char| sign.is_ascii_alphanumeric() || matches!(sign, '.' | '_' | '-');
-    let host = host.replace(|sign| !is_allowed(sign), "-");
-    let random = Ulid::generate().random() & 0xffff_ffff;
-    let name = format!("{host}-{process}-{random:08x}");
-    WorkerId::parse(&name).expect("it is short, of letters, digits and dashes")
 }
 
 /// Returns the earlier worker with this name, if a server knows one and responds soon.

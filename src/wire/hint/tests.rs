@@ -48,13 +48,28 @@ fn a_field_that_is_nearly_a_known_one_gets_a_hint() {
     }
 }
 
+#[test]
+fn id_and_type_in_the_short_form_get_a_hint_and_stay_in_the_payload() {
+    let body = r#"{"id":"a2","type":"send"}"#;
+    let job = AddRequest::parse(body.as_bytes()).unwrap();
+    assert_eq!(job.payload.unwrap().get(), body);
+    assert_eq!(
+        job.hint.unwrap(),
+        "`id` isn't a job field, so it went into the payload. Did you mean `work_id`? \
+         `type` isn't a job field, so it went into the payload. Did you mean `work_type`?"
+    );
+    assert!(hint(r#"{"id":7}"#).unwrap().contains("`work_id`"));
+}
+
 // Situation: payloads of real programs, some with words that a job's fields have as well. Claim: nothing is said.
 #[test]
 fn a_payload_that_somebody_means_gets_no_hint() {
     for body in [
         r#"{"work_type":"selfplay","board_type":"hex8","num_players":2,"num_games":1000}"#,
         r#"{"url":"https://example.org","timeout":30,"timeout_ms":5000,"max_retries":3,"retries":2}"#,
-        r#"{"id":7,"type":"invoice","name":"x","status":"new","data":{},"body":"","args":[1]}"#,
+        r#"{"work_id":"a","work_type":"bill","id":7,"type":"invoice"}"#,
+        r#"{"payload":{"id":7,"type":"invoice"}}"#,
+        r#"{"user_id":7,"name":"x","status":"new","data":{},"body":"","args":[1]}"#,
         r#"{"queues":["a"],"queued":true,"queue_length":5,"queue1":"a","groups":["admins"],"grouped":1}"#,
         r#"{"tag":"v1.2","tabs":{"a":"b"},"bags":{"a":"b"},"tasks":{"a":1},"task":"x","pages":{}}"#,
         r#"{"configs":{},"config2":{},"payloads":[],"word_id":"a","word_type":"noun","work":"x"}"#,
