@@ -40,7 +40,10 @@ fn data_of_older_releases_opens_whole() {
 fn settings_of_every_release_keep_their_values() {
     for release in Release::all() {
         let steps: Vec<Step> = release.lines("settings.jsonl");
-        release.assert_kept("settings", &compare(&with_settings(&release, built()), 0, &steps, BETWEEN_SERVERS));
+        release.assert_kept(
+            "settings",
+            &compare(&with_settings(&release, built()), 0, &steps, BETWEEN_SERVERS),
+        );
     }
 }
 
