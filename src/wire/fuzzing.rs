@@ -22,7 +22,7 @@ pub fn bodies(bytes: &[u8]) {
     sent_again(bytes, AddRequest::parse);
     sent_again(bytes, AnnounceRequest::parse);
     sent_again(bytes, AndClaim::<CompleteRequest>::parse);
-    sent_again(bytes, AndClaim::<WorkflowFailRequest>::parse);
+    sent_again(bytes, AndClaim::<FailRequest>::parse);
     sent_again(bytes, BulkAmong::parse);
     sent_again(bytes, CancelRequest::parse);
     sent_again(bytes, ChangeRequest::parse);
@@ -37,15 +37,15 @@ pub fn bodies(bytes: &[u8]) {
     sent_again(bytes, RetryRequest::parse);
     sent_again(bytes, RestartRequest::parse);
     sent_again(bytes, SendRequest::parse);
-    sent_again(bytes, WorkflowSaveRequest::parse);
+    sent_again(bytes, SaveRequest::parse);
     sent_again(bytes, SetDeadLettersRequest::parse);
     sent_again(bytes, SetRetentionRequest::parse);
     sent_again(bytes, SetQueueRequest::parse);
     sent_again(bytes, SetScheduleRequest::parse);
     sent_again(bytes, SignalRequest::parse);
-    sent_again(bytes, WorkflowStartRequest::parse);
+    sent_again(bytes, StartRequest::parse);
     sent_again(bytes, TransferRequest::parse);
-    sent_again(bytes, WorkflowWaitRequest::parse);
+    sent_again(bytes, WaitRequest::parse);
     sent_again(bytes, WriteLogsRequest::parse);
     _ = AddBatchRequest::parse(bytes);
     _ = AndClaim::<CompleteBatchRequest<_>>::parse(bytes);

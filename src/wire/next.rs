@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 
 use super::{
     ApiError, ClaimKind, ClaimRequest, CompleteBatchRequest, CompleteRequest, FailRequest,
-    WorkflowFailRequest, fields::Fields, settle::report,
+    fields::Fields, settle::report,
 };
 
 /// A request that ends jobs, and perhaps the worker's claim of its next jobs.
@@ -46,14 +46,7 @@ impl AndClaim<CompleteRequest> {
 impl AndClaim<FailRequest> {
     /// Reads the body of `fail`.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        Self::read(body, ClaimKind::One, FailRequest::of_fields::<FailRequest>)
-    }
-}
-
-impl AndClaim<WorkflowFailRequest> {
-    /// Reads the body of `fail`, with the fields for workflows.
-    pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        Self::read(body, ClaimKind::One, WorkflowFailRequest::of_fields)
+        Self::read(body, ClaimKind::One, FailRequest::of_fields)
     }
 }
 

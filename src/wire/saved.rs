@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::{
-    ApiError, ChildCounts, FailedStep, SavedError, UnreadMessage,
+    ApiError, ChildCounts, FailedStep, SavedError, TOPICS_MAX, UnreadMessage,
     fields::{Fields, missing},
     jobs::work_id,
     query,
@@ -35,6 +35,13 @@ pub struct SaveRequest {
     pub target: SaveTarget,
     /// Any JSON, up to 256 KiB. A larger value fails the job.
     pub value: Box<RawValue>,
+    /// Whether the step belongs to a workflow. A new outcome then resets the job's attempts, and the response doesn't echo the
+    /// value. Default: `false`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub workflow: bool,
+    /// With `workflow` and a null `value`: the error of the step's latest attempt. A later value replaces it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<SavedError>,
 }
 
 /// A step or a checkpoint.
@@ -55,15 +62,24 @@ pub enum SaveTarget {
 }
 
 impl SaveRequest {
-    /// Reads a body.
-    pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        report(body, Self::of_fields::<Self>)
+    /// A request that saves a value, without the fields for workflows.
+    pub fn new(work_id: JobId, token: Token, target: SaveTarget, value: Box<RawValue>) -> Self {
+        Self { work_id, token, target, value, workflow: false, error: None }
     }
 
-    /// Takes the remaining fields of a `Whole`.
-    pub(super) fn of_fields<Whole: JsonSchema + 'static>(
-        mut fields: Fields<'_>,
-    ) -> Result<Self, ApiError> {
+    /// Reads a body.
+    pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
+        report(body, Self::of_fields)
+    }
+
+    fn of_fields(mut fields: Fields<'_>) -> Result<Self, ApiError> {
+        let workflow = flag(&mut fields, "workflow")?;
+        let error = fields.raw("error").filter(|raw| raw.get() != "null");
+        let error = error.map(SavedError::of_raw).transpose().map_err(|it| it.inside("error"))?;
+        if error.is_some() && !fields.has("value") {
+            fields.insert("value", RawValue::NULL)?;
+        }
+
         let (work_id, token) = (work_id(&mut fields)?, fields.token()?);
         let target = match (
             fields.name("step", StepName::parse)?,
@@ -82,14 +98,28 @@ impl SaveRequest {
             }
         };
         let value = fields.raw("value").map(ToOwned::to_owned);
-        finish::<Whole>(fields)?;
-        Ok(Self {
-            work_id,
-            token,
-            target,
-            value: value.ok_or_else(|| missing("value", "any JSON, or null"))?,
-        })
+        finish::<Self>(fields)?;
+        let value = value.ok_or_else(|| missing("value", "any JSON, or null"))?;
+
+        if workflow && !matches!(target, SaveTarget::Step { .. }) {
+            return Err(requires(
+                "workflow",
+                "`step`; a workflow restarts instead of saving checkpoints",
+            ));
+        }
+        if error.is_some() && (!workflow || value.get() != "null") {
+            return Err(requires("error", "`\"workflow\": true` and a null `value`"));
+        }
+        Ok(Self { work_id, token, target, value, workflow, error })
     }
+}
+
+fn flag(fields: &mut Fields<'_>, name: &str) -> Result<bool, ApiError> {
+    Ok(fields.value(name, "true or false")?.unwrap_or(false))
+}
+
+fn requires(field: &str, other: &str) -> ApiError {
+    ApiError::invalid(field, format!("requires {other}"))
 }
 
 /// The response to `save`.
@@ -117,6 +147,7 @@ pub struct SaveResponse {
 /// `POST /work/wait`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[schemars(transform = with_worker, extend("required" = ["work_id", "token", "name"]))]
+#[expect(clippy::struct_excessive_bools, reason = "they are the fields of the request")]
 pub struct WaitRequest {
     /// The job's id.
     pub work_id: JobId,
@@ -134,27 +165,70 @@ pub struct WaitRequest {
     /// Whether the worker keeps the job and asks again, because it has unsaved work. Default: `false`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keep_lease: bool,
+    /// Whether the job is a workflow. The wait's end then resets the job's attempts, and comes last in its `order`. Default:
+    /// `false`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub workflow: bool,
+    /// With `workflow`: waits for the oldest message of these topics instead of a signal. The response's `value` is then
+    /// `{"topic", "value"}`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(min = 1, max = TOPICS_MAX))]
+    pub topics: Vec<StepName>,
+    /// With `topics`: whether a timeout makes the job reject further messages. Default: `false`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub close: bool,
+    /// With `workflow`: wakes the job after this time even if the wait isn't over, so that it can retry a step.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<DurationMs>")]
+    pub wake_in_ms: Option<u64>,
 }
 
 impl WaitRequest {
-    /// Reads a body.
-    pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        Self::of_fields::<Self>(Fields::of_body(body)?)
+    /// A wait for a signal without a time limit, which releases the job.
+    pub fn new(work_id: JobId, token: Token, name: StepName) -> Self {
+        Self {
+            work_id,
+            token,
+            name,
+            timeout_ms: None,
+            sleep: false,
+            keep_lease: false,
+            workflow: false,
+            topics: Vec::new(),
+            close: false,
+            wake_in_ms: None,
+        }
     }
 
-    /// Takes the remaining fields of a `Whole`.
-    pub(super) fn of_fields<Whole: JsonSchema + 'static>(
-        mut fields: Fields<'_>,
-    ) -> Result<Self, ApiError> {
-        let request = Self {
+    /// Reads a body.
+    pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
+        let mut fields = Fields::of_body(body)?;
+        let has_topics = fields.rest().any(|(name, value)| name == "topics" && value != "null");
+        let wait = Self {
             work_id: work_id(&mut fields)?,
             token: fields.token()?,
             name: name(&mut fields)?,
             timeout_ms: fields.duration_ms("timeout_ms", 0..=WAIT_TIMEOUT_MS_MAX)?,
-            keep_lease: fields.value("keep_lease", "true or false")?.unwrap_or(false),
-            sleep: fields.value("sleep", "true or false")?.unwrap_or(false),
+            keep_lease: flag(&mut fields, "keep_lease")?,
+            sleep: flag(&mut fields, "sleep")?,
+            workflow: flag(&mut fields, "workflow")?,
+            topics: fields.names("topics", StepName::parse)?,
+            close: flag(&mut fields, "close")?,
+            wake_in_ms: fields.duration_ms("wake_in_ms", 0..=WAIT_TIMEOUT_MS_MAX)?,
         };
-        finish::<Whole>(fields).map(|()| request)
+        finish::<Self>(fields)?;
+
+        if has_topics && !(1..=TOPICS_MAX).contains(&wait.topics.len()) {
+            return Err(ApiError::invalid("topics", format!("must have 1 to {TOPICS_MAX} names")));
+        }
+        if !wait.workflow && (has_topics || wait.wake_in_ms.is_some()) {
+            let field = if has_topics { "topics" } else { "wake_in_ms" };
+            return Err(requires(field, "`\"workflow\": true`"));
+        }
+        if wait.close && !has_topics {
+            return Err(requires("close", "`topics`"));
+        }
+        Ok(wait)
     }
 }
 
@@ -235,27 +309,25 @@ pub struct SavedQuery {
     pub token: Option<Token>,
     /// Leaves out the steps and waits with other names, and the checkpoint's value.
     pub name: Option<StepName>,
+    /// Also returns `errors`, `order`, `restarts` and `step_attempts`. Default: `false`.
+    #[serde(default)]
+    pub workflow: bool,
 }
 
 impl SavedQuery {
     /// Reads a query.
     pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
-        let parameters = parameters(query)?;
+        let kinds = query::NonStringParameters {
+            numbers: &["token"],
+            ..query::NonStringParameters::default()
+        };
+        let parameters = query::parameters(query.unwrap_or_default(), kinds)?;
         let mut fields = Fields::of_parameters(&parameters)?;
-        let query = Self::of_fields(&mut fields)?;
-        fields.finish_of::<Self>().map(|()| query)
-    }
-
-    pub(super) fn of_fields(fields: &mut Fields<'_>) -> Result<Self, ApiError> {
+        let workflow = fields.boolean_parameter("workflow")?.unwrap_or(false);
         let token = fields.has("token").then(|| fields.token()).transpose()?;
-        Ok(Self { token, name: fields.name("name", StepName::parse)? })
+        let name = fields.name("name", StepName::parse)?;
+        fields.finish_of::<Self>().map(|()| Self { token, name, workflow })
     }
-}
-
-pub(super) fn parameters(query: Option<&str>) -> Result<query::Parameters, ApiError> {
-    let kinds =
-        query::NonStringParameters { numbers: &["token"], ..query::NonStringParameters::default() };
-    query::parameters(query.unwrap_or_default(), kinds)
 }
 
 /// The response to `GET /work/saved/{work_id}`. A completed job has no values.

@@ -15,7 +15,7 @@ use super::{
     schema::{DurationMs, with_claim, with_next_job, with_next_jobs, with_worker},
     text,
 };
-use crate::queue::{JobId, Rev, SHARE_PAUSE_MS_MAX, Token, WorkerId};
+use crate::queue::{JobId, Rev, SHARE_PAUSE_MS_MAX, StepName, Token, WorkerId};
 
 /// The longest delay, ms: 100 years, as in `add`.
 const DELAY_MS_MAX: u64 = 100 * 365 * 24 * 3_600_000;
@@ -47,13 +47,26 @@ pub struct StartRequest {
     pub work_id: JobId,
     /// The token from the claim's response.
     pub token: Token,
+    /// `true` before a workflow acts on an outcome that the cluster had no space for, and `false` once all are saved. If the
+    /// attempt ends in between without completing or restarting the job, the job fails.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unsaved: Option<bool>,
 }
 
 impl StartRequest {
+    /// A request that only reports the start.
+    pub fn new(work_id: JobId, token: Token) -> Self {
+        Self { work_id, token, unsaved: None }
+    }
+
     /// Reads a body.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
         report(body, |mut fields| {
-            let request = Self { work_id: work_id(&mut fields)?, token: fields.token()? };
+            let request = Self {
+                work_id: work_id(&mut fields)?,
+                token: fields.token()?,
+                unsaved: fields.value("unsaved", "true or false")?,
+            };
             finish::<Self>(fields).map(|()| request)
         })
     }
@@ -166,18 +179,38 @@ pub struct FailRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<DurationMs>", extend("minimum" = 1, "maximum" = SHARE_PAUSE_MS_MAX))]
     pub pause_share_ms: Option<u64>,
+    /// The failed steps and the sets of children whose outcomes a workflow hasn't acted on. If this attempt is the last, a retry
+    /// or a move back runs these steps and the unsuccessful children again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub forget: Vec<StepName>,
+    /// Whether the job's process was killed. The attempt then doesn't count if it saved something new. `"retry": false` and a
+    /// delay override this. Default: `false`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub interrupted: bool,
 }
 
 impl FailRequest {
-    /// Reads a body.
-    pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        report(body, Self::of_fields::<Self>)
+    /// A failure with this error, after which the job's own backoff applies.
+    pub fn new(work_id: JobId, token: Token, error: Option<String>) -> Self {
+        Self {
+            work_id,
+            token,
+            error,
+            retry: None,
+            retry_in_ms: None,
+            min_backoff_ms: None,
+            pause_share_ms: None,
+            forget: Vec::new(),
+            interrupted: false,
+        }
     }
 
-    /// Takes the remaining fields of a `Whole`.
-    pub(super) fn of_fields<Whole: JsonSchema + 'static>(
-        mut fields: Fields<'_>,
-    ) -> Result<Self, ApiError> {
+    /// Reads a body.
+    pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
+        report(body, Self::of_fields)
+    }
+
+    pub(super) fn of_fields(mut fields: Fields<'_>) -> Result<Self, ApiError> {
         let request = Self {
             work_id: work_id(&mut fields)?,
             token: fields.token()?,
@@ -186,8 +219,10 @@ impl FailRequest {
             retry_in_ms: fields.duration_ms("retry_in_ms", 0..=DELAY_MS_MAX)?,
             min_backoff_ms: fields.duration_ms("min_backoff_ms", 0..=DELAY_MS_MAX)?,
             pause_share_ms: fields.duration_ms("pause_share_ms", 1..=SHARE_PAUSE_MS_MAX)?,
+            forget: fields.names("forget", StepName::parse)?,
+            interrupted: fields.value("interrupted", "true or false")?.unwrap_or(false),
         };
-        finish::<Whole>(fields)?;
+        finish::<Self>(fields)?;
         request.checked()
     }
 

@@ -32,7 +32,7 @@ use super::{
 use crate::{
     client::{Client, ClientError, Lease, Lost, known_hosts_variable},
     queue::{AttemptEnd, StepName},
-    wire::{ClaimRequest, GrantedWork, SavedQuery, Work},
+    wire::{ClaimRequest, GrantedWork, SavedQuery, StartRequest, Work},
 };
 
 /// How long a command may take to end after its lease is lost. It is short, because another worker may already run the
@@ -118,7 +118,11 @@ impl AttemptContext {
     /// The time per start of a rate limit under which other jobs are waiting. `None` also if the servers don't report it in time.
     async fn backlog_interval(&self) -> Option<Duration> {
         // Any name keeps the other saved values out of the response.
-        let query = SavedQuery { token: Some(self.work.token), name: StepName::parse("none").ok() };
+        let query = SavedQuery {
+            token: Some(self.work.token),
+            name: StepName::parse("none").ok(),
+            workflow: false,
+        };
         let saved = timeout(BACKLOG_TIMEOUT, self.client.saved(&self.work.work_id, &query)).await;
         saved.ok()?.ok()?.value.backlog_interval_ms.map(Duration::from_millis)
     }
@@ -147,7 +151,8 @@ impl AttemptContext {
             while !body.is_taken() {
                 sleep(RUNNING_AFTER).await;
             }
-            drop(self.client.start(self.work.work_id.clone(), self.work.token).await);
+            let request = StartRequest::new(self.work.work_id.clone(), self.work.token);
+            drop(self.client.start(&request).await);
             pending::<()>().await;
         };
         let ended = tokio::select! {
@@ -197,7 +202,8 @@ impl AttemptContext {
         );
         let say_so = async {
             // A heartbeat says the same, so a lost `start` does no harm.
-            drop(self.client.start(self.work.work_id.clone(), self.work.token).await);
+            let request = StartRequest::new(self.work.work_id.clone(), self.work.token);
+            drop(self.client.start(&request).await);
             let output = || self.options.secrets.masked(&streams.output());
             live_output::report(&self.client, &self.work, &self.lease, output).await;
         };
@@ -281,7 +287,7 @@ impl AttemptContext {
 
     /// Ends an attempt whose work was stopped: because the job is lost, or with `None` because the worker ends.
     async fn on_stopped(&self, why: Option<Lost>, is_unstarted: bool) -> HostHealthVerdict {
-        let query = SavedQuery { token: Some(self.work.token), name: None };
+        let query = SavedQuery { token: Some(self.work.token), name: None, workflow: false };
         if why == Some(Lost::Taken)
             && let Ok(Err(refusal)) =
                 timeout(ENDED_AS_TIMEOUT, self.client.saved(&self.work.work_id, &query)).await

@@ -18,7 +18,7 @@ use crate::{
     queue::StepName,
     wire::{
         ClaimRequest, Code, CompleteRequest, FailRequest, GrantedWork, HeartbeatItem,
-        HeartbeatRequest, ReleaseRequest, RestartRequest, Work, WorkflowFailRequest,
+        HeartbeatRequest, ReleaseRequest, RestartRequest, Work,
     },
 };
 
@@ -234,30 +234,18 @@ impl Settlement {
             Self::Fail(error, _)
             | Self::FailForGood(error)
             | Self::FailScript(ScriptFailure { error, .. }) => {
-                let delays = if let Self::Fail(_, delays) = self {
-                    *delays
-                } else {
-                    FailureDelays::default()
-                };
-                let request = FailRequest {
-                    work_id,
-                    token,
-                    error: Some(error.clone()),
-                    retry: matches!(self, Self::FailForGood(_)).then_some(false),
-                    retry_in_ms: None,
-                    min_backoff_ms: delays.min_backoff.and_then(milliseconds),
-                    pause_share_ms: delays.pause_share.and_then(milliseconds),
-                };
-                if let Self::FailScript(failure) = self {
-                    let request = WorkflowFailRequest {
-                        request: FailRequest {
-                            retry: failure.is_final.then_some(false),
-                            ..request
-                        },
-                        forget: failure.forget.clone(),
-                        interrupted: failure.is_interrupted,
-                    };
-                    return client.workflow_fail(&request).await.map(|_| None);
+                let mut request = FailRequest::new(work_id, token, Some(error.clone()));
+                match self {
+                    Self::Fail(_, delays) => {
+                        request.min_backoff_ms = delays.min_backoff.and_then(milliseconds);
+                        request.pause_share_ms = delays.pause_share.and_then(milliseconds);
+                    }
+                    Self::FailScript(failure) => {
+                        request.retry = failure.is_final.then_some(false);
+                        request.forget.clone_from(&failure.forget);
+                        request.interrupted = failure.is_interrupted;
+                    }
+                    _ => request.retry = Some(false),
                 }
                 match next {
                     Some(claim) => Ok(client.fail_and_claim(&request, claim).await?.1),

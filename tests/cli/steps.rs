@@ -314,12 +314,9 @@ async fn a_rust_worker_reports_nothing_after_a_wait_or_a_restart() {
     let function = move |job: Claimed| {
         let (client, work_id, token) = (own.clone(), job.work_id.clone(), job.token);
         let wait = WaitRequest {
-            keep_lease: false,
-            work_id,
-            token,
-            name: "nap".parse().unwrap(),
             timeout_ms: Some(50),
             sleep: true,
+            ..WaitRequest::new(work_id, token, "nap".parse().unwrap())
         };
         async move {
             if client.saved(&wait.work_id, &SavedQuery::default()).await?.value.number == 0 {

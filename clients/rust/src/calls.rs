@@ -25,7 +25,7 @@ use super::{
     warnings::WarningHandler,
 };
 use crate::{
-    queue::{JobId, JobState, RequestId, Token, WorkerId},
+    queue::{JobId, JobState, RequestId, WorkerId},
     wire::{
         AccessToken, AddBatchRequest, AddBatchResponse, AddRequest, AddResponse, BackupQuery,
         CancelRequest, ClaimBatchResponse, ClaimRequest, ClaimResponse, CompleteRequest,
@@ -187,10 +187,9 @@ impl Client {
     /// Reports that the worker runs the job.
     pub async fn start(
         &self,
-        work_id: JobId,
-        token: Token,
+        request: &StartRequest,
     ) -> Result<Answer<SettleResponse>, ClientError> {
-        self.post("/work/start", &StartRequest { work_id, token }).await
+        self.post("/work/start", request).await
     }
 
     /// Extends leases. With `wait_ms`, then waits up to that long for news of the worker's jobs.

@@ -9,13 +9,11 @@ use crate::{
     Answer, Client, ClientError,
     calls::{fresh_request_id, json},
     list::encoded,
-    queue::{JobId, StepName, Token, WaitStatus},
+    queue::{JobId, StepName, WaitStatus},
     transport::{PreparedRequest, RetryPolicy},
     wire::{
         RestartRequest, SaveRequest, SaveResponse, SavedQuery, SavedResponse, SendRequest,
         SendResponse, SettleResponse, SignalRequest, SignalResponse, WaitRequest, WaitResponse,
-        WorkflowFailRequest, WorkflowSaveRequest, WorkflowSavedQuery, WorkflowStartRequest,
-        WorkflowWaitRequest,
     },
     worker::resume::{ResumeEvent, note},
 };
@@ -27,17 +25,7 @@ impl Client {
         work_id: &JobId,
         query: &SavedQuery,
     ) -> Result<Answer<SavedResponse>, ClientError> {
-        self.workflow_saved(work_id, &WorkflowSavedQuery { query: query.clone(), workflow: false })
-            .await
-    }
-
-    /// [`Client::saved`] with the parameter for workflows.
-    pub async fn workflow_saved(
-        &self,
-        work_id: &JobId,
-        query: &WorkflowSavedQuery,
-    ) -> Result<Answer<SavedResponse>, ClientError> {
-        let (workflow, query) = (query.workflow.then(|| "workflow=true".to_owned()), &query.query);
+        let workflow = query.workflow.then(|| "workflow=true".to_owned());
         let token = query.token.map(|token| format!("token={}", token.0));
         let name = query
             .name
@@ -51,49 +39,20 @@ impl Client {
     /// Saves the result of a step, or a checkpoint. Returns a [shortage](ClientError::is_shortage) at once, so that the job
     /// can run on and save later.
     pub async fn save(&self, request: &SaveRequest) -> Result<Answer<SaveResponse>, ClientError> {
-        self.post_save(request.token, request).await
-    }
-
-    /// [`Client::save`] with the fields for workflows.
-    pub async fn workflow_save(
-        &self,
-        request: &WorkflowSaveRequest,
-    ) -> Result<Answer<SaveResponse>, ClientError> {
-        self.post_save(request.request.token, request).await
-    }
-
-    async fn post_save(
-        &self,
-        token: Token,
-        body: &(impl Serialize + Sync),
-    ) -> Result<Answer<SaveResponse>, ClientError> {
-        let response = self.post_unless_short("/work/save", body).await;
-        note(token, response.as_ref().map_or_else(ResumeEvent::Failed, |_| ResumeEvent::Saved));
+        let response = self.post_unless_short("/work/save", request).await;
+        note(
+            request.token,
+            response.as_ref().map_or_else(ResumeEvent::Failed, |_| ResumeEvent::Saved),
+        );
         response
     }
 
-    /// Returns a signal or its timeout, or else releases the job until one of them comes. After `waiting` without
-    /// `keep_lease`, the function of a [`Worker`](crate::Worker) must return, and its result is ignored.
+    /// Returns a signal, a message or the timeout, or else releases the job until one of them comes. After `waiting`
+    /// without `keep_lease`, the function of a [`Worker`](crate::Worker) must return, and its result is ignored.
     /// Treats a shortage like [`Client::save`].
     pub async fn wait(&self, request: &WaitRequest) -> Result<Answer<WaitResponse>, ClientError> {
-        self.post_wait(request, request).await
-    }
-
-    /// [`Client::wait`] with the fields for workflows, which can also receive a message.
-    pub async fn workflow_wait(
-        &self,
-        request: &WorkflowWaitRequest,
-    ) -> Result<Answer<WaitResponse>, ClientError> {
-        self.post_wait(&request.request, request).await
-    }
-
-    async fn post_wait(
-        &self,
-        request: &WaitRequest,
-        body: &(impl Serialize + Sync),
-    ) -> Result<Answer<WaitResponse>, ClientError> {
         note(request.token, ResumeEvent::WaitSent);
-        let response = self.post_unless_short::<WaitResponse>("/work/wait", body).await;
+        let response = self.post_unless_short::<WaitResponse>("/work/wait", request).await;
         let event = match &response {
             Ok(response) if response.value.status == WaitStatus::Waiting && !request.keep_lease => {
                 ResumeEvent::Released
@@ -138,22 +97,6 @@ impl Client {
             response.as_ref().map_or_else(ResumeEvent::Failed, |_| ResumeEvent::Released),
         );
         response
-    }
-
-    /// [`Client::start`] with the field for workflows.
-    pub async fn workflow_start(
-        &self,
-        request: &WorkflowStartRequest,
-    ) -> Result<Answer<SettleResponse>, ClientError> {
-        self.post("/work/start", request).await
-    }
-
-    /// [`Client::fail`] with the fields for workflows and interrupted jobs.
-    pub async fn workflow_fail(
-        &self,
-        request: &WorkflowFailRequest,
-    ) -> Result<Answer<SettleResponse>, ClientError> {
-        self.post("/work/fail", request).await
     }
 
     async fn post_unless_short<T: DeserializeOwned>(

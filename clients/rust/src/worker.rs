@@ -26,7 +26,7 @@ use crate::{
     queue::QueueName,
     wire::{
         AccessToken, AddRequest, ClaimRequest, Code, CompleteRequest, Done, FailRequest,
-        GrantedWork, ReleaseRequest, Work, WorkflowFailRequest,
+        GrantedWork, ReleaseRequest, Work,
     },
 };
 
@@ -386,12 +386,10 @@ impl Claimed {
                     retry_in_ms: failure.retry_in.map(milliseconds),
                     min_backoff_ms: None,
                     pause_share_ms: failure.pause_share_ms,
+                    forget,
+                    interrupted: false,
                 };
                 let (response, next) = match claim {
-                    _ if !forget.is_empty() => {
-                        let request = WorkflowFailRequest { request, forget, interrupted: false };
-                        (client.client().workflow_fail(&request).await?.value, None)
-                    }
                     Some(claim) => client.client().fail_and_claim(&request, claim).await?,
                     None => (client.client().fail(&request).await?.value, None),
                 };

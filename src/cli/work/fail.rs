@@ -52,6 +52,8 @@ impl FailArgs {
             retry_in_ms: self.retry_in.map(input::milliseconds),
             min_backoff_ms: None,
             pause_share_ms: self.pause_share.map(input::milliseconds),
+            forget: Vec::new(),
+            interrupted: false,
         };
         let response = session.client.fail(&request).await?;
         session.end(&settled::report(&response), Exit::OK)

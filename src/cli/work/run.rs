@@ -33,7 +33,7 @@ use crate::{
     queue::{JobId, QueueName, WorkType, WorkerId},
     wire::{
         AddRequest, ClaimRequest, CompleteRequest, ERROR_BYTES_MAX, FailRequest, GrantedWork,
-        SettleResponse, Work,
+        SettleResponse, StartRequest, Work,
     },
     worker::{AttemptDir, OrphanReaper, find},
 };
@@ -319,7 +319,7 @@ async fn hold(
 ) -> LeaseEndReason {
     let say_so = async {
         // A heartbeat reports the same, so a lost `start` does no harm.
-        drop(client.start(work.work_id.clone(), work.token).await);
+        drop(client.start(&StartRequest::new(work.work_id.clone(), work.token)).await);
         std::future::pending().await
     };
     tokio::select! {
@@ -377,13 +377,8 @@ impl RunningJob<'_> {
     async fn fail(&self, error: &str) -> Result<(), Failure> {
         let error: String = error.trim_end().chars().take(ERROR_BYTES_MAX / 4).collect();
         let request = FailRequest {
-            work_id: self.work.work_id.clone(),
-            token: self.work.token,
-            error: Some(error),
             retry: Some(false),
-            retry_in_ms: None,
-            min_backoff_ms: None,
-            pause_share_ms: None,
+            ..FailRequest::new(self.work.work_id.clone(), self.work.token, Some(error))
         };
         self.report(async || self.client.fail(&request).await).await
     }

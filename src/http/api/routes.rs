@@ -31,21 +31,21 @@ use crate::{
         CompleteBatchResponse, CompleteRequest, ConfigChange, ConfigResponse,
         ConfirmBackupResponse, CountQuery, CountResponse, CreateTokenRequest, CreateTokenResponse,
         DeadLettersResponse, DeleteLogsResponse, DiscardRequest, DiscardResponse, ElectionStatus,
-        ErrorsResponse, Event, EventsQuery, ForNodeResponse, GetQuery, GetResponse,
+        ErrorsResponse, Event, EventsQuery, FailRequest, ForNodeResponse, GetQuery, GetResponse,
         GetScheduleQuery, GossipKeysResponse, Health, HeartbeatRequest, HeartbeatResponse,
         HistoryQuery, HistoryResponse, LeaseQuery, LeaseStatus, ListQuery, ListResponse, LogsQuery,
         LogsResponse, NamesQuery, NodeStatus, OperationRequest, PageQuery, PauseQueueRequest,
         PeersResponse, QueueOperated, QueueResponse, QueuesResponse, RatesQuery, RatesResponse,
         ReadQuery, Ready, ReleaseRequest, ReloadResponse, RemoveVoterRequest, RestartRequest,
         ResumeQueueRequest, RetentionResponse, RetryRequest, RetryResponse, RevokeTokenResponse,
-        SaveResponse, SavedResponse, ScheduleOperated, ScheduleResponse, SchedulesQuery,
-        SchedulesResponse, SendRequest, SendResponse, SetDeadLettersRequest, SetQueueRequest,
-        SetQueueResponse, SetRetentionRequest, SetScheduleRequest, SettleResponse, SharesResponse,
-        ShutdownResponse, SignalRequest, SignalResponse, SnapshotResponse, StatusQuery,
-        TokensResponse, TransferRequest, TransferResponse, UsageQuery, UsageResponse, VoterRequest,
-        VoterResponse, WaitResponse, WhyResponse, WorkStatus, WorkerOperated, WorkerResponse,
-        WorkersResponse, WorkflowFailRequest, WorkflowSaveRequest, WorkflowSavedQuery,
-        WorkflowStartRequest, WorkflowWaitRequest, WriteLogsRequest, WriteLogsResponse,
+        SaveRequest, SaveResponse, SavedQuery, SavedResponse, ScheduleOperated, ScheduleResponse,
+        SchedulesQuery, SchedulesResponse, SendRequest, SendResponse, SetDeadLettersRequest,
+        SetQueueRequest, SetQueueResponse, SetRetentionRequest, SetScheduleRequest, SettleResponse,
+        SharesResponse, ShutdownResponse, SignalRequest, SignalResponse, SnapshotResponse,
+        StartRequest, StatusQuery, TokensResponse, TransferRequest, TransferResponse, UsageQuery,
+        UsageResponse, VoterRequest, VoterResponse, WaitRequest, WaitResponse, WhyResponse,
+        WorkStatus, WorkerOperated, WorkerResponse, WorkersResponse, WriteLogsRequest,
+        WriteLogsResponse,
     },
 };
 
@@ -322,7 +322,7 @@ fn leases() -> Vec<Route> {
         Route::new(Method::POST, "/work/start", CLAIM, settle::start)
             .fails(&[Code::NotFound, Code::StaleToken])
             .with_summary("Marks a claimed job as `running`. The first heartbeat does the same.")
-            .takes::<WorkflowStartRequest>()
+            .takes::<StartRequest>()
             .returns::<SettleResponse>(),
         Route::new(Method::POST, "/work/heartbeat", CLAIM, settle::heartbeat)
             .fails(&[Code::PayloadTooLarge, Code::TooManyWaiters])
@@ -352,7 +352,7 @@ fn leases() -> Vec<Route> {
         Route::new(Method::POST, "/work/fail", CLAIM, settle::fail)
             .fails(&[Code::NotFound, Code::StaleToken])
             .with_summary("Reports a failed attempt. The job is retried, or fails permanently.")
-            .takes::<WorkflowFailRequest>()
+            .takes::<FailRequest>()
             .returns::<SettleResponse>(),
         Route::new(Method::POST, "/work/release", CLAIM, settle::release)
             .fails(&[Code::NotFound, Code::StaleToken])
@@ -398,19 +398,19 @@ fn steps() -> Vec<Route> {
             .fails(&[Code::NotFound, Code::StaleToken, Code::WrongState])
             .with_summary("Returns a job's saved steps, waits and last checkpoint.")
             .of::<JobId>()
-            .query::<WorkflowSavedQuery>(&["token", "name", "workflow"])
+            .query::<SavedQuery>(&["token", "name", "workflow"])
             .returns::<SavedResponse>(),
         Route::new(Method::POST, "/work/save", CLAIM, saved::save)
             .fails(SAVES)
             .with_summary("Saves the result or the error of a step, or a checkpoint.")
-            .takes::<WorkflowSaveRequest>()
+            .takes::<SaveRequest>()
             .returns::<SaveResponse>(),
         Route::new(Method::POST, "/work/wait", CLAIM, saved::wait)
             .fails(SAVES)
             .with_summary(
                 "Returns a signal, a message or the timeout, or releases the job until one of them comes.",
             )
-            .takes::<WorkflowWaitRequest>()
+            .takes::<WaitRequest>()
             .returns::<WaitResponse>(),
         Route::new(Method::POST, "/work/signal", CHANGE, signals::signal)
             .fails(&[

@@ -24,15 +24,13 @@ use crate::{
     wire::{
         ApiError, Code, FailedStep, Freshness, RestartRequest, SaveRequest, SaveResponse,
         SaveTarget, SavedError, SavedQuery, SavedResponse, SavedSummary, SavedWait, StepSummary,
-        UnreadMessage, WaitRequest, WaitResponse, WaitSummary, WorkflowSaveRequest,
-        WorkflowSavedQuery, WorkflowWaitRequest,
+        UnreadMessage, WaitRequest, WaitResponse, WaitSummary,
     },
 };
 
 pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     let work_id = call.named("work_id", JobId::parse)?;
-    let WorkflowSavedQuery { query: SavedQuery { token, name }, workflow } =
-        WorkflowSavedQuery::parse(call.query.as_deref())?;
+    let SavedQuery { token, name, workflow } = SavedQuery::parse(call.query.as_deref())?;
     if token.is_none() {
         call.caller.must_have(READ)?;
     }
@@ -143,11 +141,8 @@ fn saved_error(&StepErrorView { error, retry_in_ms, .. }: &StepErrorView<'_>) ->
 }
 
 pub(super) async fn save(mut call: Call) -> Result<Reply, Failure> {
-    let WorkflowSaveRequest {
-        request: SaveRequest { work_id, token, target, value },
-        workflow,
-        error,
-    } = WorkflowSaveRequest::parse(&call.body_alone()?)?;
+    let SaveRequest { work_id, token, target, value, workflow, error } =
+        SaveRequest::parse(&call.body_alone()?)?;
     let holding = LeaseRef { job: work_id.clone(), token };
     let value = within_limit(&call, &holding, value).await?;
     let save = Save {
@@ -196,9 +191,18 @@ pub(super) async fn save(mut call: Call) -> Result<Reply, Failure> {
 }
 
 pub(super) async fn wait(mut call: Call) -> Result<Reply, Failure> {
-    let WorkflowWaitRequest { request, workflow, topics, close: closes, wake_in_ms } =
-        WorkflowWaitRequest::parse(&call.body_alone()?)?;
-    let WaitRequest { work_id, token, name, timeout_ms, sleep, keep_lease } = request;
+    let WaitRequest {
+        work_id,
+        token,
+        name,
+        timeout_ms,
+        sleep,
+        keep_lease,
+        workflow,
+        topics,
+        close: closes,
+        wake_in_ms,
+    } = WaitRequest::parse(&call.body_alone()?)?;
     let holding = LeaseRef { job: work_id.clone(), token };
     let wait = Wait {
         holding: holding.clone(),

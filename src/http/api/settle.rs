@@ -14,17 +14,15 @@ use crate::{
     queue::{AttemptMark, Command, Heartbeat, JobId, LeaseRef, Outcome, Retry, State},
     wire::{
         AndClaim, AndNext, ApiError, ClaimKind, ClaimRequest, CompleteBatchRequest,
-        CompleteBatchResponse, CompleteRequest, Done, HeartbeatRequest, HeartbeatResponse,
-        HeartbeatStatus, Item, ReleaseRequest, SettleResponse, WorkflowFailRequest,
-        WorkflowStartRequest,
+        CompleteBatchResponse, CompleteRequest, Done, FailRequest, HeartbeatRequest,
+        HeartbeatResponse, HeartbeatStatus, Item, ReleaseRequest, SettleResponse, StartRequest,
     },
 };
 
 pub(super) async fn start(mut call: Call) -> Result<Reply, Failure> {
-    let WorkflowStartRequest { request: start, unsaved } =
-        WorkflowStartRequest::parse(&call.body_alone()?)?;
+    let start = StartRequest::parse(&call.body_alone()?)?;
     let holding = LeaseRef { job: start.work_id.clone(), token: start.token };
-    let command = match unsaved {
+    let command = match start.unsaved {
         Some(is_unsaved) => Command::MarkAttempt(holding, AttemptMark::Unsaved(is_unsaved)),
         None => Command::Start(holding),
     };
@@ -175,8 +173,8 @@ fn completed(work_id: JobId, outcome: Outcome, index: usize) -> Item<SettleRespo
 }
 
 pub(super) async fn fail(mut call: Call) -> Result<Reply, Failure> {
-    let AndClaim { request, next } = AndClaim::<WorkflowFailRequest>::parse(&call.body_alone()?)?;
-    let WorkflowFailRequest { request: mut fail, forget, interrupted } = request;
+    let AndClaim { request: mut fail, next } = AndClaim::<FailRequest>::parse(&call.body_alone()?)?;
+    let (forget, interrupted) = (std::mem::take(&mut fail.forget), fail.interrupted);
     let (work_id, pause_ms) = (fail.work_id.clone(), fail.pause_share_ms);
     if let Some(min_ms) =
         fail.min_backoff_ms.filter(|_| fail.retry_in_ms.is_none() && fail.retry != Some(false))

@@ -11,8 +11,7 @@ use crate::{
     queue::{JobId, StepName, Token},
     wire::{
         Code, SaveRequest, SaveResponse, SaveTarget, SavedError, SavedQuery, SavedResponse,
-        StartRequest, WaitRequest, WorkflowSaveRequest, WorkflowSavedQuery, WorkflowStartRequest,
-        WorkflowWaitRequest,
+        StartRequest, WaitRequest,
     },
 };
 
@@ -45,9 +44,9 @@ pub struct ScriptJob<'a> {
 impl ScriptJob<'_> {
     /// Reads what is saved under a name, or everything. Fails if the token is stale.
     pub async fn saved(&self, name: Option<&StepName>) -> Result<SavedResponse, ClientError> {
-        let query = SavedQuery { token: Some(self.token), name: name.cloned() };
-        let query = WorkflowSavedQuery { query, workflow: self.is_workflow };
-        self.retrying(|| self.client.workflow_saved(&self.id, &query)).await
+        let query =
+            SavedQuery { token: Some(self.token), name: name.cloned(), workflow: self.is_workflow };
+        self.retrying(|| self.client.saved(&self.id, &query)).await
     }
 
     /// Reads only the job's counters. Any name keeps the values out of the response.
@@ -56,20 +55,11 @@ impl ScriptJob<'_> {
     }
 
     /// The request that waits for a signal without a time limit, and keeps the job.
-    pub fn wait_request(&self, name: &StepName) -> WorkflowWaitRequest {
-        WorkflowWaitRequest {
-            request: WaitRequest {
-                work_id: self.id.clone(),
-                token: self.token,
-                name: name.clone(),
-                timeout_ms: None,
-                sleep: false,
-                keep_lease: true,
-            },
+    pub fn wait_request(&self, name: &StepName) -> WaitRequest {
+        WaitRequest {
+            keep_lease: true,
             workflow: self.is_workflow,
-            topics: Vec::new(),
-            close: false,
-            wake_in_ms: None,
+            ..WaitRequest::new(self.id.clone(), self.token, name.clone())
         }
     }
 
@@ -117,9 +107,12 @@ impl ScriptJob<'_> {
 
     async fn set_unsaved(&self, is_unsaved: bool) -> Result<(), ClientError> {
         if self.is_workflow {
-            let request = StartRequest { work_id: self.id.clone(), token: self.token };
-            let request = WorkflowStartRequest { request, unsaved: Some(is_unsaved) };
-            self.retrying(|| self.client.workflow_start(&request)).await?;
+            let request = StartRequest {
+                work_id: self.id.clone(),
+                token: self.token,
+                unsaved: Some(is_unsaved),
+            };
+            self.retrying(|| self.client.start(&request)).await?;
         }
         Ok(())
     }
@@ -143,7 +136,7 @@ impl ScriptJob<'_> {
             Entry::Error(name, error) => self.save_error(name, error).await.map(|_| Box::default()),
             Entry::WaitEnd(name) => {
                 let request = self.wait_request(name);
-                Ok(self.retrying(|| self.client.workflow_wait(&request)).await?.value)
+                Ok(self.retrying(|| self.client.wait(&request)).await?.value)
             }
             Entry::Checkpoint(value) => {
                 let mut last = self.counters().await?.number;
@@ -167,9 +160,15 @@ impl ScriptJob<'_> {
         error: Option<SavedError>,
     ) -> Result<SaveResponse, ClientError> {
         let (work_id, token) = (self.id.clone(), self.token);
-        let request = SaveRequest { work_id, token, target, value: value.to_owned() };
-        let request = WorkflowSaveRequest { request, workflow: self.is_workflow, error };
-        self.retrying(|| self.client.workflow_save(&request)).await
+        let request = SaveRequest {
+            work_id,
+            token,
+            target,
+            value: value.to_owned(),
+            workflow: self.is_workflow,
+            error,
+        };
+        self.retrying(|| self.client.save(&request)).await
     }
 
     /// Repeats a call during an outage, which must not cost the job an attempt.

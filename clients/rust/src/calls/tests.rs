@@ -14,7 +14,7 @@ use tokio::{
 use super::*;
 use crate::{
     ListRequest,
-    queue::{QueueName, WorkType, WorkerId},
+    queue::{QueueName, Token, WorkType, WorkerId},
     scripted::{Reply, Server, client_of, refuse},
     wire::{ApiError, Code},
 };
@@ -132,7 +132,8 @@ async fn a_batch_repeated_under_its_request_id_is_the_same_request() {
 async fn a_refusal_for_good_is_not_repeated() {
     let server = Server::start(vec![refuse(Code::StaleToken)]).await;
     let client = client_of(&[&server.address], 5000);
-    let error = client.start(JobId::parse("a").unwrap(), Token(1)).await.unwrap_err();
+    let error =
+        client.start(&StartRequest::new(JobId::parse("a").unwrap(), Token(1))).await.unwrap_err();
     assert!(matches!(error, ClientError::Api(error) if error.code == Code::StaleToken));
     assert_eq!(server.asked().len(), 1);
 }

@@ -179,15 +179,8 @@ impl<'a> CurrentJob<'a> {
         if self.is_workflow {
             return;
         }
-        let request = FailRequest {
-            work_id: self.id.clone(),
-            token: self.token,
-            error: Some(error),
-            retry,
-            retry_in_ms: None,
-            min_backoff_ms: None,
-            pause_share_ms: None,
-        };
+        let request =
+            FailRequest { retry, ..FailRequest::new(self.id.clone(), self.token, Some(error)) };
         // If this fails too, the lease runs out.
         drop(self.retrying(|| self.client.fail(&request)).await);
         if let Some(dir) = &self.local.dir {

@@ -19,7 +19,7 @@ use crate::{
     },
     config::ProcessEnvironment,
     queue::{OutcomeKind, StepName, WAIT_TIMEOUT_MS_MAX, WaitStatus},
-    wire::{TOPICS_MAX, WorkflowWaitRequest},
+    wire::{TOPICS_MAX, WaitRequest},
     worker::{
         AttemptDir, Marker,
         script::{CallOutcome, Entry, PAUSE},
@@ -126,7 +126,7 @@ impl SleepArgs {
     ) -> Result<Exit, Failure> {
         let job = CurrentJob::of(session, environment)?;
         let mut call = job.wait_request(&self.name);
-        call.request.sleep = true;
+        call.sleep = true;
         Wait { call, timeout: Some(self.duration), job }.run(environment, &[]).await
     }
 }
@@ -144,7 +144,7 @@ impl ReceiveArgs {
         }
         let job = CurrentJob::of(session, environment)?;
         job.require_workflow("queue receive").await?;
-        let call = WorkflowWaitRequest { topics, close, ..job.wait_request(&name) };
+        let call = WaitRequest { topics, close, ..job.wait_request(&name) };
         Wait { call, timeout: max, job }.run(environment, flags).await
     }
 }
@@ -152,7 +152,7 @@ impl ReceiveArgs {
 /// One named wait of a job.
 pub(super) struct Wait<'a> {
     pub(super) job: CurrentJob<'a>,
-    pub(super) call: WorkflowWaitRequest,
+    pub(super) call: WaitRequest,
     pub(super) timeout: Option<Duration>,
 }
 
@@ -165,7 +165,7 @@ impl Wait<'_> {
         environment: &ProcessEnvironment,
         flags: &[(&str, String)],
     ) -> Result<Exit, Failure> {
-        let (job, name) = (&self.job, &self.call.request.name);
+        let (job, name) = (&self.job, &self.call.name);
         let waiting = async {
             let ended = match check_timeout_flag(self.timeout, flags) {
                 Ok(()) => {
@@ -184,7 +184,7 @@ impl Wait<'_> {
             }
             match ended? {
                 (WaitStatus::Waiting, _) => Err(stopped()),
-                _ if self.call.request.sleep => Ok(Exit::OK),
+                _ if self.call.sleep => Ok(Exit::OK),
                 (WaitStatus::Signalled, value) => print(&format!("{value}\n"))
                     .map(|()| Exit::OK)
                     .map_err(|error| cannot_print(&error)),
@@ -200,10 +200,10 @@ impl Wait<'_> {
     }
 
     async fn call(&self, keeps_job: bool) -> Result<WaitEnd, Failure> {
-        let (job, name) = (&self.job, (OutcomeKind::Wait, self.call.request.name.clone()));
+        let (job, name) = (&self.job, (OutcomeKind::Wait, self.call.name.clone()));
         let reserved = job.begin(&name, false)?;
         reserved.mark_used();
-        if keeps_job && !self.call.request.sleep {
+        if keeps_job && !self.call.sleep {
             print_stderr(&format!("job {} waits for the signal `{}`\n", job.id, name.1));
         }
         let end = self.until_over(keeps_job).await?;
@@ -215,7 +215,7 @@ impl Wait<'_> {
 
     /// Waits in this process for as long as a release would lose work: while steps run, or something is unsaved.
     pub(super) async fn until_over(&self, keeps_job: bool) -> Result<WaitEnd, Failure> {
-        let (job, name, began) = (&self.job, &self.call.request.name, Instant::now());
+        let (job, name, began) = (&self.job, &self.call.name, Instant::now());
         let left = || self.timeout.map(|timeout| timeout.saturating_sub(began.elapsed()));
         let (mut call, mut was_refused) = (self.call.clone(), false);
         loop {
@@ -229,8 +229,7 @@ impl Wait<'_> {
             let keep_lease = job.save(None).await?.is_none()
                 || no_steps.is_none()
                 || std::mem::take(&mut was_refused);
-            (call.request.keep_lease, call.request.timeout_ms) =
-                (keep_lease, left().map(input::milliseconds));
+            (call.keep_lease, call.timeout_ms) = (keep_lease, left().map(input::milliseconds));
             if job.is_workflow {
                 let retry_in = job.calls(|calls| calls.next_retry_in())?;
                 call.wake_in_ms = retry_in.map(|delay| input::milliseconds(delay) + 1);
@@ -239,7 +238,7 @@ impl Wait<'_> {
                 }
             }
             if !(is_unchanged && keep_lease) {
-                match job.retrying(|| job.client.workflow_wait(&call)).await {
+                match job.retrying(|| job.client.wait(&call)).await {
                     Ok(end) if end.status != WaitStatus::Waiting => {
                         if job.is_workflow {
                             job.save(Some(Entry::WaitEnd(name.clone()))).await?;

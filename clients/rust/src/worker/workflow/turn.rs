@@ -23,7 +23,7 @@ use crate::{
     queue::{OutcomeKind, StepName, WAIT_TIMEOUT_MS_MAX},
     wire::{
         Code, ReleaseRequest, SaveRequest, SaveTarget, SavedError, SavedQuery, StartRequest,
-        WorkflowSaveRequest, WorkflowSavedQuery, WorkflowStartRequest, WorkflowWaitRequest,
+        WaitRequest,
     },
     worker::{
         is_of_proxy,
@@ -41,7 +41,7 @@ pub(super) enum Entry {
     Value(StepName, Box<RawValue>),
     Error(StepName, SavedError),
     /// A wait that has ended. Repeating it moves it behind the outcomes that are saved late.
-    Wait(WorkflowWaitRequest),
+    Wait(WaitRequest),
 }
 
 impl Entry {
@@ -171,9 +171,8 @@ impl Turn {
         if job.run().history.initialized() {
             return Ok(());
         }
-        let query = SavedQuery { token: Some(job.token), name: None };
-        let query = WorkflowSavedQuery { query, workflow: true };
-        let history = job.repeat(|| job.api().workflow_saved(&job.work_id, &query)).await??;
+        let query = SavedQuery { token: Some(job.token), name: None, workflow: true };
+        let history = job.repeat(|| job.api().saved(&job.work_id, &query)).await??;
         if let Some(delay_ms) = history.postpone_ms {
             let release = job.release().unstarted("the cluster has no space for its children yet");
             return self.send_release(ReleaseRequest { delay_ms: Some(delay_ms), ..release }).await;
@@ -216,9 +215,7 @@ impl Turn {
                     Entry::Error(name, error) => {
                         self.send_save(name, RawValue::NULL, Some(error)).await?.is_some()
                     }
-                    Entry::Wait(wait) => {
-                        job.write(|| job.api().workflow_wait(wait)).await?.is_some()
-                    }
+                    Entry::Wait(wait) => job.write(|| job.api().wait(wait)).await?.is_some(),
                 };
             if !is_saved {
                 self.outbox.entries.push_front(entry);
@@ -232,9 +229,12 @@ impl Turn {
         }
         let unsaved = !self.outbox.entries.is_empty();
         if unsaved != self.outbox.is_marked {
-            let request = StartRequest { work_id: job.work_id.clone(), token: job.token };
-            let request = WorkflowStartRequest { request, unsaved: Some(unsaved) };
-            job.repeat(|| job.api().workflow_start(&request)).await??;
+            let request = StartRequest {
+                work_id: job.work_id.clone(),
+                token: job.token,
+                unsaved: Some(unsaved),
+            };
+            job.repeat(|| job.api().start(&request)).await??;
             self.outbox.is_marked = unsaved;
         }
         Ok(!unsaved)
@@ -254,9 +254,10 @@ impl Turn {
             token: job.token,
             target,
             value: value.to_owned(),
+            workflow: true,
+            error: error.cloned(),
         };
-        let request = WorkflowSaveRequest { request, workflow: true, error: error.cloned() };
-        let saved = job.write(|| job.api().workflow_save(&request)).await?;
+        let saved = job.write(|| job.api().save(&request)).await?;
         Ok(saved.map(|it| it.retry_in_ms.unwrap_or(0)))
     }
 

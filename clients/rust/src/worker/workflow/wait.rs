@@ -16,10 +16,7 @@ use super::{
 use crate::{
     Claimed, ClientError, Failure, StepError,
     queue::{OutcomeKind, StepName, WaitStatus},
-    wire::{
-        RestartRequest, SaveRequest, SaveTarget, SavedResponse, WaitRequest, WaitResponse,
-        WorkflowWaitRequest,
-    },
+    wire::{RestartRequest, SaveRequest, SaveTarget, SavedResponse, WaitRequest, WaitResponse},
 };
 
 /// The pause between the requests of a wait that keeps its lease. It is shortest around the deadline.
@@ -213,22 +210,30 @@ impl Turn {
             || retry.as_ref().is_some_and(|it| it.is_snooze || it.pause_share_ms.is_some());
         let Awaited { deadline, sleep, topics, close } = awaited;
         let (work_id, timeout_ms) = (job.work_id.clone(), deadline.map(ms_until));
-        let request =
-            WaitRequest { work_id, token: job.token, name, timeout_ms, sleep, keep_lease: true };
-        let keeping =
-            WorkflowWaitRequest { request, workflow: true, topics, close, wake_in_ms: None };
+        let keeping = WaitRequest {
+            work_id,
+            token: job.token,
+            name,
+            timeout_ms,
+            sleep,
+            keep_lease: true,
+            workflow: true,
+            topics,
+            close,
+            wake_in_ms: None,
+        };
         let mut response = None;
         if may_release && !needs_release {
-            let mut releasing = WorkflowWaitRequest {
+            let releasing = WaitRequest {
+                keep_lease: false,
                 wake_in_ms: retry.map(|it| ms_until(it.at)),
                 ..keeping.clone()
             };
-            releasing.request.keep_lease = false;
-            response = job.write(|| job.api().workflow_wait(&releasing)).await?;
+            response = job.write(|| job.api().wait(&releasing)).await?;
             job.check_held()?;
         }
         if response.is_none() {
-            response = job.write(|| job.api().workflow_wait(&keeping)).await?;
+            response = job.write(|| job.api().wait(&keeping)).await?;
         }
         let end = response.filter(|it| it.status != WaitStatus::Waiting);
         if end.is_none() && may_release && (needs_release || job.is_draining()) {
@@ -238,7 +243,7 @@ impl Turn {
             // The function gets time for its next call before another call releases the job.
             job.change(|state| {
                 state.active_at = Some(Instant::now());
-                state.order.push((OutcomeKind::Wait, keeping.request.name.clone()));
+                state.order.push((OutcomeKind::Wait, keeping.name.clone()));
             });
             if self.has_unsaved() {
                 self.save(vec![Entry::Wait(keeping)]).await?;
@@ -266,12 +271,7 @@ impl Turn {
         loop {
             let number = self.outbox.checkpoint_number + 1;
             let target = SaveTarget::Checkpoint { number };
-            let request = SaveRequest {
-                work_id: job.work_id.clone(),
-                token: job.token,
-                target,
-                value: value.clone(),
-            };
+            let request = SaveRequest::new(job.work_id.clone(), job.token, target, value.clone());
             let error = match job.repeat(|| job.api().save(&request)).await? {
                 Ok(_) => {
                     self.outbox.checkpoint_number = number;
