@@ -136,6 +136,7 @@ pub struct LogVersion {
 
 /// A problem, and how to fix it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Trouble")]
 pub struct Problem {
     /// The kind of problem: `log_failed`, `replicas_differ`, `two_clusters`, `stalled`, `no_cluster`,
     /// `alone_by_mistake`, `no_vote`, `no_leader`, `log_outdated`, `disk_short`, `memory_short`, `connections_full`,

@@ -28,6 +28,7 @@ pub enum Need {
 /// A part of a worker's capacity: an amount that its jobs share, or kinds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
+#[schemars(rename = "Has")]
 pub enum Resource {
     /// An amount that all jobs of the worker share.
     Amount(u64),

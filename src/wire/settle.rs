@@ -340,6 +340,7 @@ pub struct HeartbeatRequest {
 
 /// One lease to extend.
 #[derive(Debug, Clone, Serialize, JsonSchema)]
+#[schemars(rename = "Beat")]
 pub struct HeartbeatItem {
     /// The job's id.
     pub work_id: JobId,
@@ -409,6 +410,7 @@ pub struct HeartbeatResponse {
 
 /// The result for a lease.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Beaten")]
 pub struct HeartbeatResult {
     /// The job's id.
     pub work_id: JobId,
@@ -424,6 +426,7 @@ pub struct HeartbeatResult {
 /// The state of a lease after a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "BeatStatus")]
 pub enum HeartbeatStatus {
     /// The worker still holds the job.
     Extended,

@@ -8,10 +8,11 @@ use serde::Serialize;
 use crate::{
     Answer, Client, ClientError,
     calls::json,
-    list::encoded,
     queue::JobId,
     transport::{PreparedRequest, RetryPolicy},
-    wire::{AddChildrenRequest, AddChildrenResponse, ChildrenQuery, ChildrenResponse},
+    wire::{
+        AddChildrenRequest, AddChildrenResponse, ChildrenQuery, ChildrenResponse, percent_encoded,
+    },
 };
 
 impl Client {
@@ -34,7 +35,7 @@ impl Client {
         query: &ChildrenQuery,
     ) -> Result<Answer<ChildrenResponse>, ClientError> {
         let ChildrenQuery { name, states, after, limit, token } = query;
-        let name = name.as_ref().map(|it| it.as_str().bytes().map(encoded).collect::<String>());
+        let name = name.as_ref().map(|it| percent_encoded(it.as_str()));
         let parameters = [
             name.map(|name| format!("name={name}")),
             after.map(|after| format!("after={after}")),

@@ -8,7 +8,6 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     Client, ClientError, Download, Options,
-    list::encoded,
     transport::{Transport, jittered},
     trust::Trust,
 };
@@ -83,7 +82,7 @@ impl EventsRequest {
         let mut path = String::from("/events");
         let mut add = |name: &str, value: &str| {
             path.extend([if path.contains('?') { "&" } else { "?" }, name, "="]);
-            path.extend(value.bytes().map(encoded));
+            path.push_str(&percent_encoded(value));
         };
         for name in &self.types {
             add("types", name);
@@ -297,7 +296,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::wire::{EventType, EventsQuery};
+    use crate::wire::{EventType, EventsQuery, percent_encoded};
 
     #[test]
     fn a_server_reads_what_was_asked_for() {

@@ -53,11 +53,6 @@ impl ListRequest {
     }
 }
 
-/// Encodes a byte for a query.
-pub(super) fn encoded(byte: u8) -> String {
-    percent_encoded([byte])
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

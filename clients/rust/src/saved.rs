@@ -8,12 +8,12 @@ use serde::{Serialize, de::DeserializeOwned};
 use crate::{
     Answer, Client, ClientError,
     calls::{fresh_request_id, json},
-    list::encoded,
     queue::{JobId, StepName, WaitStatus},
     transport::{PreparedRequest, RetryPolicy},
     wire::{
         RestartRequest, SaveRequest, SaveResponse, SavedQuery, SavedResponse, SendRequest,
         SendResponse, SettleResponse, SignalRequest, SignalResponse, WaitRequest, WaitResponse,
+        percent_encoded,
     },
     worker::resume::{ResumeEvent, note},
 };
@@ -27,10 +27,8 @@ impl Client {
     ) -> Result<Answer<SavedResponse>, ClientError> {
         let workflow = query.workflow.then(|| "workflow=true".to_owned());
         let token = query.token.map(|token| format!("token={}", token.0));
-        let name = query
-            .name
-            .as_ref()
-            .map(|name| format!("name={}", name.as_str().bytes().map(encoded).collect::<String>()));
+        let name =
+            query.name.as_ref().map(|name| format!("name={}", percent_encoded(name.as_str())));
         let query: Vec<String> = token.into_iter().chain(name).chain(workflow).collect();
         let path = format!("/work/saved/{work_id}?{}", query.join("&"));
         self.read(path.trim_end_matches('?'), RetryPolicy::UntilDeadline).await

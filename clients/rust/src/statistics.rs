@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 
-use super::{Answer, Client, ClientError, Download, list::encoded, transport::RetryPolicy};
-use crate::wire::{RatesQuery, RatesResponse, UsageQuery, UsageResponse};
+use super::{Answer, Client, ClientError, Download, transport::RetryPolicy};
+use crate::wire::{RatesQuery, RatesResponse, UsageQuery, UsageResponse, percent_encoded};
 
 impl Client {
     /// How many jobs were added, completed and failed in each step of time, as the responding node has counted.
@@ -32,7 +32,7 @@ fn usage_path(query: &UsageQuery) -> String {
     let mut path = format!("/usage?by={by}&step={step}&steps={steps}&consistency={consistency}");
     if let Some(name) = &query.name {
         path += "&name=";
-        path.extend(name.bytes().map(encoded));
+        path.push_str(&percent_encoded(name));
     }
     path
 }

@@ -372,7 +372,7 @@ export type GetResponse = {
 
 export type GroupName = string;
 
-export type Resource = (number | string | Array<string>);
+export type Has = (number | string | Array<string>);
 
 export type Job = {
   added_at_ms?: number;
@@ -559,7 +559,7 @@ export type NodeStatus = {
   summary?: string;
   swim?: Swim;
   term: number;
-  troubles?: Array<Problem>;
+  troubles?: Array<Trouble>;
   uptime_ms: number;
   version: string;
   voters: Array<string>;
@@ -1009,7 +1009,7 @@ export type TransferResponse = {
   term: number;
 };
 
-export type Problem = {
+export type Trouble = {
   code: string;
   headline?: string;
   mend: string;
@@ -1103,7 +1103,7 @@ export type WorkStatus = {
 export type WorkType = string;
 
 export type Worker = {
-  capacity?: Record<string, Resource>;
+  capacity?: Record<string, Has>;
   concurrency?: number;
   down?: boolean;
   draining: boolean;
@@ -1128,7 +1128,7 @@ export type WorkerOperated = {
 };
 
 export type WorkerResponse = {
-  capacity?: Record<string, Resource>;
+  capacity?: Record<string, Has>;
   concurrency?: number;
   down?: boolean;
   draining: boolean;

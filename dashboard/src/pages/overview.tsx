@@ -3,7 +3,7 @@ import { useMemo } from "preact/hooks";
 import { now } from "../api/clock";
 import { useLive } from "../api/live";
 import { statusError } from "../api/status";
-import type { LeaderChange, NodeStatus, Problem } from "../api/types.gen";
+import type { LeaderChange, NodeStatus, Trouble } from "../api/types.gen";
 import { ErrorGroups } from "../parts/error-groups";
 import { byAttention, NoQueues, QueueTable } from "../parts/queue-table";
 import { Throughput, useHistory } from "../parts/throughput";
@@ -21,10 +21,10 @@ const QUEUES_MAX = 8;
 const RECENT_MS = 600_000;
 
 /** The list of error groups stands for these troubles. */
-const isAboutFailedJobs = ({ code, subject }: Problem) => code === "dead_letters" && subject !== "";
+const isAboutFailedJobs = ({ code, subject }: Trouble) => code === "dead_letters" && subject !== "";
 
 /** With these problems, the page must not claim that a leader change lost no job. */
-const mayHaveLostJobs = ({ code }: Problem) => code === "replicas_differ" || code === "two_clusters";
+const mayHaveLostJobs = ({ code }: Trouble) => code === "replicas_differ" || code === "two_clusters";
 
 export function Overview({ status }: { status: NodeStatus }) {
   const { work, troubles: [worst, ...others] = [] } = status;

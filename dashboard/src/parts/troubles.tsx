@@ -1,7 +1,7 @@
 // The troubles that the server reports, each with its remedy.
 import { toggleQueue } from "../actions/queue";
 import { status } from "../api/status";
-import type { Problem } from "../api/types.gen";
+import type { Trouble } from "../api/types.gen";
 import { href } from "../router";
 import { ActionButton } from "../ui/action-button";
 import { Message, Time } from "../ui/text";
@@ -10,7 +10,7 @@ import { Message, Time } from "../ui/text";
 export const troublesOfWorkers = (queue: string) =>
   status.value?.troubles?.filter(({ code, subject }) => code === "queue_unattended" && subject === queue) ?? [];
 
-export function TroubleItem({ trouble }: { trouble: Problem }) {
+export function TroubleItem({ trouble }: { trouble: Trouble }) {
   return (
     <div class={`trouble ${trouble.severity}`}>
       <h2>
@@ -21,7 +21,7 @@ export function TroubleItem({ trouble }: { trouble: Problem }) {
   );
 }
 
-export const Since = ({ trouble: { since_at_ms } }: { trouble: Problem }) =>
+export const Since = ({ trouble: { since_at_ms } }: { trouble: Trouble }) =>
   since_at_ms ? (
     <span class="since">
       since <Time at={since_at_ms} as="minutes" />
@@ -29,7 +29,7 @@ export const Since = ({ trouble: { since_at_ms } }: { trouble: Problem }) =>
   ) : null;
 
 /** Shows the details and the server's advice, and buttons where the page can help. */
-export function Remedy({ trouble }: { trouble: Problem }) {
+export function Remedy({ trouble }: { trouble: Trouble }) {
   const { headline, text, mend } = trouble;
   return (
     <div class="remedy">
@@ -46,7 +46,7 @@ export function Remedy({ trouble }: { trouble: Problem }) {
   );
 }
 
-function Buttons({ trouble: { code, subject } }: { trouble: Problem }) {
+function Buttons({ trouble: { code, subject } }: { trouble: Trouble }) {
   if (!subject || location.hash === href("queues", subject)) return null;
   if (code === "queue_unattended" || code === "queue_misconfigured")
     return (

@@ -247,9 +247,9 @@ impl LogsArgs {
     }
 }
 
-/// Whether no output is stored: the log version is too old, or a server knows neither the route nor a job outside the history.
+/// Whether no output is stored, because the job is unknown or has left the history.
 fn has_no_logs(error: &ClientError) -> bool {
-    matches!(error, ClientError::Api(error) if [Code::WrongState, Code::NotFound].contains(&error.code))
+    matches!(error, ClientError::Api(error) if error.code == Code::NotFound)
 }
 
 /// Makes a call. For a reader that `follows`, repeats it while the cluster is unavailable, up to [`OUTAGE_TIMEOUT`].

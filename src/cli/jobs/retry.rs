@@ -122,7 +122,7 @@ impl RetryArgs {
                 retry_many(session, &queue, state, limit).await
             }
             (None, None) => {
-                // Without a state, the servers choose: older ones can't unblock jobs.
+                // Without a state, the server also selects the jobs that an earlier retry left blocked.
                 let states = self.state.or((!ignore_dependencies).then_some(state));
                 let filter = self.which.filter(states.into_iter().collect());
                 let bulk = BulkOperation { filter, ..bulk };

@@ -102,7 +102,7 @@ impl Overview {
     fn queues(&self, columns: usize, paint: Colorizer) -> Vec<String> {
         let queues: Vec<_> = neediest_queues(&self.status.value).collect();
         let Some(longest) = queues.iter().map(|(name, _)| name.as_str().len()).max() else {
-            return vec![" There are no jobs yet. `queue add --payload '{}'` adds one.".to_owned()];
+            return vec![" There are no jobs yet. `queue add mail '{}'` adds one.".to_owned()];
         };
         let width = longest.clamp(5, columns - QUEUE_COLUMNS - 1);
         let head = format!(
