@@ -21,8 +21,7 @@ jobs:
       parts: ${{ steps.list.outputs.parts }}
     steps:
       - uses: actions/checkout@v5
-        # The upgrade checks build old releases from their commits.
-        with: {persist-credentials: false, fetch-depth: 0}
+        with: {persist-credentials: false}
       - id: list
         # Naming the shell turns on pipefail.
         shell: bash
@@ -45,7 +44,8 @@ jobs:
       options: --privileged --init --cgroupns=host
     steps:
       - uses: actions/checkout@v5
-        with: {persist-credentials: false}
+        # The upgrade checks build old releases from their commits.
+        with: {persist-credentials: false, fetch-depth: 0}
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: apt-get update -q && apt-get install -qy iproute2 iptables jq python3-venv
       - run: rustup target add x86_64-unknown-linux-musl aarch64-unknown-linux-musl aarch64-apple-darwin

@@ -179,8 +179,6 @@ struct Run<'a> {
     fault_plan: Vec<(usize, schedule::PlannedFault)>,
     oracle: Oracle,
     upgrade_at: Duration,
-    /// Whether the cluster is founded closed, and so with version 5 of the log or a later one.
-    is_closed: bool,
     phase: watch::Sender<RunPhase>,
     progress: PhaseProgress,
     /// What every host that is up does, and in which term.
@@ -201,8 +199,8 @@ impl Run<'_> {
             Cluster::new(seed, ClusterConfig::of_seed(seed), rng, recorder, &phases, &progress);
         let roles = RaftRolesByHost::default();
         let oracle = Oracle::new((!schedule::has_changes(seed)).then(|| schedule::size(seed)));
-        let (upgrade_at, is_closed) = (schedule::upgrade_at(seed), schedule::is_closed(seed));
-        Self { cluster, fault_plan, oracle, upgrade_at, is_closed, phase, progress, roles }
+        let upgrade_at = schedule::upgrade_at(seed);
+        Self { cluster, fault_plan, oracle, upgrade_at, phase, progress, roles }
     }
 
     fn play(&mut self) -> Result<(), String> {

@@ -95,8 +95,7 @@ pub fn has_changes(seed: u64) -> bool {
     seed % 4 == 2
 }
 
-/// Whether a seed's hosts have the cluster key. Of seven seeds two have none: a cluster that is founded closed begins with
-/// version 5 of the log or a later one, so only these switch from the first.
+/// Whether a seed's hosts have the cluster key. Of seven seeds two have none.
 pub fn is_closed(seed: u64) -> bool {
     !matches!(seed % 7, 0 | 4)
 }

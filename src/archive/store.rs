@@ -12,7 +12,7 @@
 //! an entry in `order` without its record. Such an entry is skipped, and evicted in its turn. Records are split into
 //! parts, because sled writes a leaf of up to 16 values as a whole.
 //!
-//! Since log version 7, jobs that arrive together share one entry and one record: see [`blocks`].
+//! Jobs that arrive together share one entry and one record: see [`blocks`].
 
 mod blocks;
 

@@ -77,12 +77,19 @@ impl<R: BufRead> TextReader<R> {
         &text[..zero.into_iter().chain(replacement).min().unwrap_or(text.len())]
     }
 
+    /// Whether `bytes` are valid, except that their last character is incomplete.
+    fn ends_within_character(&self) -> bool {
+        str::from_utf8(&self.bytes).is_err_and(|error| error.error_len().is_none())
+    }
+
     /// Explains why `bytes`, which aren't empty, don't start with valid text.
     fn invalid_text(&self) -> io::Error {
         self.error(if self.bytes.iter().take(2).any(|byte| *byte == 0) {
             "is UTF-16 without a byte order mark, UTF-32, or not text (it has a zero byte): save it as UTF-8".to_owned()
         } else if self.is_utf16 {
             "is damaged UTF-16 (it has half a character, or a replacement character): export it again as UTF-8".to_owned()
+        } else if self.ends_within_character() {
+            "is cut off in the middle of a character, or is not UTF-8: copy it again, or save it as UTF-8".to_owned()
         } else {
             format!(
                 "is not UTF-8 (byte {:#04x}): save it as UTF-8, or convert it: iconv -f WINDOWS-1252 -t UTF-8",
@@ -103,9 +110,8 @@ impl<R: BufRead> BufRead for TextReader<R> {
             self.checked = 0;
             self.taken = 0;
 
-            let is_incomplete =
-                str::from_utf8(&self.bytes).is_err_and(|error| error.error_len().is_none());
-            let has_more = (self.bytes.is_empty() || is_incomplete) && self.read_more()?;
+            let has_more =
+                (self.bytes.is_empty() || self.ends_within_character()) && self.read_more()?;
 
             let text = self.valid_text();
             let line_breaks = text.matches('\n').count();
@@ -139,11 +145,9 @@ pub fn text_of(bytes: &[u8]) -> Result<String, String> {
     if bytes.starts_with(b"\x1f\x8b") {
         return Err("is compressed: unpack it first".into());
     }
-    TextReader::new(bytes).and_then(io::read_to_string).map_err(|error| match DecodeError::inside(
-        &error,
-    )
-    .and_then(|inner| inner.line)
-    {
+
+    let text = TextReader::new(bytes).and_then(io::read_to_string);
+    text.map_err(|error| match DecodeError::inside(&error).and_then(|inner| inner.line) {
         Some(line) => format!("line {line} {error}"),
         None => error.to_string(),
     })
@@ -225,7 +229,7 @@ mod tests {
             ([&little[..], b"\x00\xdex\0"].concat(), "line 3 is damaged UTF-16"),
             (b"a\nb\ncaf\xe9\n".to_vec(), "line 3 is not UTF-8 (byte 0xe9)"),
             (b"\xef\xbb\xbfa\ncaf\xe9\n".to_vec(), "line 2 is not UTF-8 (byte 0xe9)"),
-            (b"a\nZo\xc3".to_vec(), "line 2 is not UTF-8 (byte 0xc3)"),
+            (b"a\nZo\xc3".to_vec(), "line 2 is cut off in the middle of a character"),
             (b"\x1f\x8b\x08".to_vec(), "is compressed"),
         ] {
             let error = text_of(&bytes).unwrap_err();

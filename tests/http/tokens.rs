@@ -150,18 +150,6 @@ async fn a_backup_token_works_from_other_machines_and_for_all_queues_only() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_scope_backup_is_hidden_from_clients_that_cannot_parse_it() {
-    let site = start().await;
-    create(&site, "nightly", &["read", "backup"]).await;
-    for (agent, scopes) in
-        [("quorate-rust/0.5.0", json!(["read"])), ("quorate-rust/0.6.0", json!(["read", "backup"]))]
-    {
-        let listed = site.send("GET", "/tokens", &[("User-Agent", agent)], b"").await.json();
-        assert_eq!(listed["tokens"][0]["scopes"], scopes);
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_restricted_token_reads_the_demand_of_its_own_queue_only() {
     let site = start().await;
     site.put("/queues/mail", r#"{"max_leased": 2, "dead_letters_to": "secret"}"#).await;

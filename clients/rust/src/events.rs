@@ -11,7 +11,10 @@ use super::{
     transport::{Transport, jittered},
     trust::Trust,
 };
-use crate::{queue::QueueName, wire::Event};
+use crate::{
+    queue::QueueName,
+    wire::{Event, percent_encoded},
+};
 
 /// How long a stream may be silent before its server counts as lost, even if there is no other server. Servers send a
 /// heartbeat every 15 s. If there is another server, a server that hangs is left sooner ([`Download::next`]).
@@ -296,7 +299,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::wire::{EventType, EventsQuery, percent_encoded};
+    use crate::wire::{EventType, EventsQuery};
 
     #[test]
     fn a_server_reads_what_was_asked_for() {

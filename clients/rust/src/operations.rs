@@ -426,7 +426,7 @@ impl Client {
         after: Option<&str>,
     ) -> Result<Answer<T>, ClientError> {
         let path = match after {
-            Some(after) => format!("{path}?after={}", crate::wire::percent_encoded(after)),
+            Some(after) => format!("{path}?after={}", wire::percent_encoded(after)),
             None => path.to_owned(),
         };
         self.read(&path, RetryPolicy::UntilDeadline).await

@@ -544,22 +544,22 @@ export type Need = (number | string);
 export type NodeStatus = {
   alive_peers: number;
   applied_index: number;
-  archive?: ArchiveStatus;
+  archive: ArchiveStatus;
   commit_index: number;
-  headline?: string;
+  headline: string;
   leader_id: string | null;
   learners: Array<string>;
-  log_version?: LogVersion;
+  log_version: LogVersion;
   node_id: string;
   open_to?: string;
   rev: Rev;
   role: string;
-  scopes?: Array<Scope>;
+  scopes: Array<Scope>;
   state_hash: string;
-  summary?: string;
+  summary: string;
   swim?: Swim;
   term: number;
-  troubles?: Array<Trouble>;
+  troubles: Array<Trouble>;
   uptime_ms: number;
   version: string;
   voters: Array<string>;
@@ -1011,7 +1011,7 @@ export type TransferResponse = {
 
 export type Trouble = {
   code: string;
-  headline?: string;
+  headline: string;
   mend: string;
   severity: string;
   since_at_ms?: number;

@@ -96,8 +96,19 @@ pub(crate) enum RefusalReason {
     Fresh,
     #[error("its lifelines are turned off")]
     NoLifeline,
-    #[error("its log has version {ours}, which a build that supports version {yours} can't read")]
+    #[error("{}", version_mismatch(*.ours, *.yours))]
     Machine { ours: u32, yours: u32 },
+}
+
+/// Says which side of a connection has to be upgraded. `ours` is the log version of the side that refuses.
+fn version_mismatch(ours: u32, yours: u32) -> String {
+    if ours < yours {
+        format!("its release doesn't support version {yours} of the log, so upgrade that server")
+    } else {
+        format!(
+            "its log has version {ours}, which a build that supports version {yours} can't read"
+        )
+    }
 }
 
 /// The response to a hello.

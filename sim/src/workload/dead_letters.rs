@@ -18,7 +18,7 @@ pub(super) fn has_queue(queue: &QueueName) -> bool {
 }
 
 impl Client {
-    /// Adds a job, makes one a dead letter, and completes the others. The cluster must follow log version 6.
+    /// Adds a job, makes one a dead letter, and completes the others.
     pub(super) async fn serve_dead_letters(&mut self) {
         let configure = ConfigureQueue {
             retries: SetRetryPolicy {

@@ -16,7 +16,7 @@ use super::{AGAIN, Client, name, new_job};
 const MODES: [OnDuplicate; 3] = [OnDuplicate::Skip, OnDuplicate::Follow, OnDuplicate::Replace];
 
 impl Client {
-    /// Limits the shares, adds jobs with few keys, works on some, and pauses shares. The cluster must follow log version 6.
+    /// Limits the shares, adds jobs with few keys, works on some, and pauses shares.
     pub(super) async fn serve_tenants(&mut self) {
         let queue = name(AGAIN, QueueName::parse);
         let configure = ConfigureQueue {

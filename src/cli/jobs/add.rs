@@ -10,7 +10,11 @@ use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use serde_json::value::RawValue;
 
-use super::{add_words::AddWords, batch::JobBatch, get, import};
+use super::{
+    add_words::{AddWords, check_not_a_wait},
+    batch::JobBatch,
+    get, import,
+};
 use crate::{
     cli::{
         base::{Exit, Failure},
@@ -206,6 +210,7 @@ impl AddArgs {
 
         let mut request = self.job.request(words.queue)?;
         if let Some(given) = &words.payload {
+            check_not_a_wait(given, std::env::args_os())?;
             request.payload = Some(positional_payload(given)?);
         }
         request.work_id = self.id;

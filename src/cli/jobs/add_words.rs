@@ -1,5 +1,7 @@
 //! The positional arguments of `queue add`: a queue, a payload, or both.
 
+use std::ffi::OsString;
+
 use clap::Args;
 
 use crate::{
@@ -71,6 +73,11 @@ impl AddWords {
 
         let is_stdin = self.lone_queue() == Some("-") && payload_flag.is_none();
         let (queue, payload) = match (self.named_queue, self.first_word, self.second_word) {
+            (None, Some(FirstWord::Payload(_)), Some(word)) if QueueName::parse(&word).is_ok() => {
+                return Err(Failure::usage(format!(
+                    "the queue comes before the payload: queue add {word} PAYLOAD"
+                )));
+            }
             (_, Some(FirstWord::Payload(_)), Some(_)) => return Err(Failure::usage(TOO_MANY)),
             (queue, Some(FirstWord::Payload(payload)), None) => (queue, Some(payload)),
             (queue, None, _) => (queue, None),
@@ -93,6 +100,21 @@ impl AddWords {
         }
         Ok(QueueAndPayload { queue, payload })
     }
+}
+
+/// Refuses the `30` of `--wait 30`. The parser takes it for the payload, because the optional value of `--wait` requires `=`.
+pub(super) fn check_not_a_wait(
+    payload: &str,
+    command_line: impl Iterator<Item = OsString>,
+) -> Result<(), Failure> {
+    let after_wait = command_line.skip_while(|word| word != "--wait").nth(1);
+    let is_time = payload.starts_with(|first: char| first.is_ascii_digit());
+    if is_time && after_wait.is_some_and(|word| word == payload) {
+        return Err(Failure::usage(format!(
+            "to limit the wait, write --wait=DURATION, such as --wait=30s. If {payload} is the payload, put it before --wait"
+        )));
+    }
+    Ok(())
 }
 
 /// Whether a word that could name a queue is also a payload, such as `7`.
@@ -135,6 +157,17 @@ mod tests {
     }
 
     #[test]
+    fn a_number_right_after_wait_is_no_payload() {
+        let check =
+            |payload, line: &str| check_not_a_wait(payload, line.split(' ').map(OsString::from));
+        assert!(check("30", "add mail --wait 30").unwrap_err().message().contains("--wait=30s"));
+        assert!(check("30s", "add mail --wait 30s").is_err());
+        assert_eq!(check("30", "add mail 30 --wait"), Ok(()));
+        assert_eq!(check("30", "add mail --wait=1m 30"), Ok(()));
+        assert_eq!(check("{}", "add mail --wait {}"), Ok(()));
+    }
+
+    #[test]
     fn a_dash_is_a_queue_if_a_flag_gives_the_payload() {
         assert_eq!(resolve(&["-"], Some("--payload")).unwrap().queue.unwrap().as_str(), "-");
     }
@@ -145,7 +178,7 @@ mod tests {
             (&["mail", "{to:", "a}"][..], None, "single quotes"),
             (&["{to:", "a}"], None, "single quotes"),
             (&["mail", "a:1", "b:2"], None, "single quotes"),
-            (&["{}", "mail"], None, "a queue and one payload"),
+            (&["{}", "mail"], None, "the queue comes before the payload"),
             (&["letters", "--queue", "mail"], None, "the queue was given twice"),
             (&["mail", "{}"], Some("--payload"), "can't be used with --payload"),
             (&["{}"], Some("--file"), "can't be used with --file"),

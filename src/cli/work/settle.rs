@@ -11,7 +11,8 @@ use crate::{
 
 const NO_JOB: &str = "no job was given: pass the ID and TOKEN that `queue claim` printed. It prints nothing, and exits with 8, \
                       if there is no job to claim";
-const SEVERAL_JOBS: &str = "too many arguments: pass the ID and TOKEN of one job. For several jobs, run the command once for \
+const SEVERAL_JOBS: &str = "too many arguments: pass the ID and TOKEN of one job. A result or an error needs its flag, \
+                            --result or --error. For several jobs, run the command once for \
                             each line, as in: queue claim --max 10 | while read -r job; do queue complete \"$job\"; done";
 
 /// The arguments that name a claimed job. They never come from the environment: in a job's script, an empty `$(queue claim)`
@@ -124,6 +125,7 @@ mod tests {
             (&["a/b", "12"], "ID must be"),
             (&["a", "12", "--token", "13"], "two different tokens"),
             (&["a", "12", "b", "13"], "once for each line"),
+            (&["a", "12", "oops"], "--error"),
             (&["a 12\nb 13"], "once for each line"),
             (&["{\"work\":", "null}"], "-o plain"),
         ] {

@@ -83,7 +83,7 @@ pub(super) async fn set(mut call: Call) -> Result<Reply, Failure> {
     if next.is_none() {
         return Err(ApiError::invalid("cron", "has no future times").into());
     }
-    // A repeated request is the same only with the same next time, until log version 5.
+    // An unchanged schedule keeps its next time.
     let stays_paused = request.paused != Some(false);
     let looked = |state: &State| {
         let known = state.schedule(&name).filter(|it| it.times == times);

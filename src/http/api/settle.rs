@@ -174,7 +174,8 @@ fn completed(work_id: JobId, outcome: Outcome, index: usize) -> Item<SettleRespo
 
 pub(super) async fn fail(mut call: Call) -> Result<Reply, Failure> {
     let AndClaim { request: mut fail, next } = AndClaim::<FailRequest>::parse(&call.body_alone()?)?;
-    let (forget, interrupted) = (std::mem::take(&mut fail.forget), fail.interrupted);
+    let forget = mem::take(&mut fail.forget);
+    let interrupted = fail.interrupted;
     let (work_id, pause_ms) = (fail.work_id.clone(), fail.pause_share_ms);
     if let Some(min_ms) =
         fail.min_backoff_ms.filter(|_| fail.retry_in_ms.is_none() && fail.retry != Some(false))

@@ -7,8 +7,8 @@
 //! For a node that is down, its last response counts. If it was restarted with an older build meanwhile, the other nodes
 //! refuse it with that reason, and nothing breaks.
 //!
-//! Below [`Version::OLDEST_SERVED`], the cluster accepts no commands. The switch to that version doesn't wait for nodes that
-//! have never responded, as long as a majority of the voters has. Otherwise one dead voter would keep the cluster down.
+//! Below [`Version::OLDEST_SERVED`], the cluster accepts no commands. The switch to that version doesn't wait for silent
+//! nodes, as long as a majority of the voters responds. Otherwise one dead voter would keep the cluster down.
 
 use std::{
     collections::BTreeMap,
@@ -20,7 +20,7 @@ use std::{
 };
 
 use raft::{Peer, PeerId, Replica};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::{
     node::{
@@ -33,6 +33,8 @@ use crate::{
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
+/// While the cluster accepts no commands, a node's last response counts only for this long.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// Stands for a node that declines the request: it is still opening, or knows only the first version.
 const DECLINED: UpgradeReadiness = UpgradeReadiness { newest: 1, is_held: false };
 
@@ -143,7 +145,8 @@ impl UpgradeTracker {
 #[derive(Debug, Default)]
 struct PeerVersions {
     is_held: Arc<AtomicBool>,
-    said: Mutex<BTreeMap<PeerId, UpgradeReadiness>>,
+    /// The last response of each peer, and its time.
+    said: Mutex<BTreeMap<PeerId, (Instant, UpgradeReadiness)>>,
 }
 
 impl PeerVersions {
@@ -153,7 +156,7 @@ impl PeerVersions {
     }
 
     fn hear(&self, peer: PeerId, readiness: UpgradeReadiness) {
-        self.lock().insert(peer, readiness);
+        self.lock().insert(peer, (Instant::now(), readiness));
     }
 
     /// The version to switch to from `in_force`, or the reason why the switch has to wait. `others` are the other voters and
@@ -164,13 +167,16 @@ impl PeerVersions {
             return Err("this node, where `hold_upgrade` is set".to_owned());
         }
 
+        let is_served = in_force >= Version::OLDEST_SERVED.0;
         let least_useful = (in_force + 1).max(Version::OLDEST_SERVED.0);
         let said = self.lock();
         let mut next = mine.newest;
         let mut unknown = Vec::new();
         for peer in others {
             let label = &peer.label;
-            let Some(readiness) = said.get(&peer.id) else {
+            let response =
+                said.get(&peer.id).filter(|(at, _)| is_served || at.elapsed() < SILENCE_MAX);
+            let Some((_, readiness)) = response else {
                 unknown.push(peer);
                 continue;
             };
@@ -185,13 +191,13 @@ impl PeerVersions {
 
         let Some(Peer { label, .. }) = unknown.first() else { return Ok(next) };
         let known_voters = voters.iter().filter(|voter| !unknown.contains(voter)).count();
-        if in_force < Version::OLDEST_SERVED.0 && 2 * known_voters > voters.len() {
+        if !is_served && 2 * known_voters > voters.len() {
             return Ok(Version::OLDEST_SERVED.0);
         }
         Err(format!("{label}, whose release is still unknown"))
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<PeerId, UpgradeReadiness>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<PeerId, (Instant, UpgradeReadiness)>> {
         self.said.lock().expect("nothing panics while the builds are locked")
     }
 }
@@ -248,6 +254,18 @@ mod tests {
             builds.hear(3, readiness);
             assert_eq!(next(&builds, 7, 3).unwrap_err(), "n3, which runs an earlier release");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_dead_server_delays_only_the_switch_of_a_served_version() {
+        let served = Version::OLDEST_SERVED.0;
+        let builds = PeerVersions::default();
+        builds.hear(3, UpgradeReadiness { newest: served + 1, is_held: true });
+        tokio::time::advance(SILENCE_MAX).await;
+        builds.hear(2, UpgradeReadiness { newest: served + 1, ..ready() });
+
+        assert_eq!(next(&builds, 8, 3), Ok(served));
+        assert_eq!(next(&builds, served, 3).unwrap_err(), "n3, where `hold_upgrade` is set");
     }
 
     #[test]

@@ -88,11 +88,12 @@ impl TermStart {
             sleep(PAUSE).await;
         };
         let is_new = last_stamp == Stamp::default();
-        // A restarted node has only just applied its log, so it can't tell how long the queue was idle.
-        let knows_idle_time = self.routing.has_caught_up();
         // The clock begins afterwards, because no worker can renew its lease meanwhile.
         let switch = if is_new { None } else { self.wait_until_servable(term).await };
 
+        // A restarted node has only just applied its log, so it can't tell how long the queue was idle. Before a switch, no
+        // leader has made up for that restart yet.
+        let knows_idle_time = self.routing.has_caught_up() && switch.is_none();
         let idle_ms = knows_idle_time.then(|| self.replica.look(Machine::idle_ms));
         self.clock().begin(term, last_stamp, idle_ms);
         if is_new {

@@ -385,12 +385,8 @@ async fn a_share_is_any_text_everywhere() {
             [expected]
         );
     }
-    let released_client = [("X-Queue-Hold-Ms", "1000"), ("Accept", "application/json")];
-    let shown = it.site.send("GET", "/work/get/a", &released_client, b"").await.json();
-    assert!(
-        ["share", "group"].iter().all(|key| queue::is_simple_key(shown[key].as_str().unwrap())),
-        "{shown}"
-    );
+    let shown = it.site.get("/work/get/a").await.json();
+    assert_eq!(json!([shown["share"], shown["group"]]), json!([share, path]));
     assert_eq!(
         it.site.call("/work/bulk", json!({"do": "cancel", "where": {"share": share}})).await["count"],
         1

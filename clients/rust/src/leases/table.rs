@@ -16,8 +16,8 @@ use crate::{
     },
 };
 
-/// The longest time between two heartbeats, even with long leases. A server that can't send news only reports in its
-/// responses that a job was cancelled.
+/// The longest time between two heartbeats, even with long leases. If a proxy refuses waiting heartbeats, only these
+/// responses report that a job was cancelled.
 const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// The time before a longer lease is requested. Jobs that end sooner don't need it.
 const LENGTHEN_AFTER: Duration = Duration::from_secs(1);

@@ -7,6 +7,8 @@ use std::{
     },
 };
 
+use raft::{ChangeState, VoterChange};
+
 use super::{super::*, cluster::*};
 use crate::{
     node::{
@@ -33,7 +35,7 @@ async fn a_new_cluster_serves_although_its_upgrade_is_held() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_outdated_log_takes_no_command_until_its_switch() {
     let is_held = Arc::new(AtomicBool::new(true));
-    let cluster = outdated(&is_held).await;
+    let cluster = outdated(1, &is_held).await;
     let node = cluster.node(0);
     let is_reported = || node.troubles().iter().any(|it| it.code == ProblemCode::LogOutdated);
 
@@ -56,13 +58,40 @@ async fn an_outdated_log_takes_no_command_until_its_switch() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_delay_ends_while_the_switch_waits_and_no_lease_does() {
     let is_held = Arc::new(AtomicBool::new(true));
-    let cluster = outdated(&is_held).await;
-    let replica = &cluster.node(0).shared().replica;
-    let stamp = replica.look(|it| Stamp { clock: it.state().clock(), wall: it.state().wall() });
-    let commands = lease_and_delay().map(|command| codec::encode_command(&command));
-    replica.propose(codec::encode_entry(stamp, commands.iter())).await.unwrap();
+    let cluster = outdated(1, &is_held).await;
+    append_lease_and_delay(cluster.node(0)).await;
 
     cluster.skip(0, HOUR_MS);
+    is_held.store(false, Ordering::Relaxed);
+    assert_only_the_delay_has_ended(cluster.node(0)).await;
+    cluster.end().await;
+}
+
+// The same, if the hour passes while all servers are stopped, and another server than their first leader makes the switch.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_second_leader_makes_up_for_the_stop_before_a_switch() {
+    let is_held = Arc::new(AtomicBool::new(true));
+    let mut cluster = outdated(2, &is_held).await;
+    append_lease_and_delay(cluster.node(0)).await;
+    let address = cluster.raft_options(1).advertise.clone();
+    let addition = VoterChange::Add { label: "n1".to_owned(), address };
+    let added = cluster.node(0).change_voters(addition, TIMEOUT, HOLD).await;
+    assert!(matches!(added, Ok(ChangeState::Ended(Ok(_)))), "{added:?}");
+
+    for number in 0..2 {
+        cluster.crash(number).await;
+        cluster.set_ahead(number, HOUR_MS);
+    }
+    for number in 0..2 {
+        cluster.start(number).await;
+    }
+    for node in cluster.running() {
+        eventually("it has caught up", async || node.node().routing.has_caught_up()).await;
+    }
+    let successor = format!("n{}", 1 - cluster.leader().await);
+    cluster.node(0).transfer(&successor, HOLD).await.unwrap().unwrap();
+
     is_held.store(false, Ordering::Relaxed);
     assert_only_the_delay_has_ended(cluster.node(0)).await;
     cluster.end().await;
@@ -83,22 +112,36 @@ async fn a_delay_ends_while_all_are_stopped_and_no_lease_does() {
     cluster.end().await;
 }
 
-/// One voter with the data of release 0.1, which has found that it can't switch yet.
-async fn outdated(is_held: &Arc<AtomicBool>) -> Cluster {
-    let mut cluster = Cluster::with(1, |options| options.hold_upgrade = Arc::clone(is_held)).await;
-    cluster.stop(0).await;
+/// One voter with the data of release 0.1, which has found that it can't switch yet. The other nodes are empty.
+async fn outdated(nodes: usize, is_held: &Arc<AtomicBool>) -> Cluster {
+    let mut cluster =
+        Cluster::with(nodes, |options| options.hold_upgrade = Arc::clone(is_held)).await;
+    for number in 0..nodes {
+        cluster.crash(number).await;
+        fs::remove_dir_all(&cluster.raft_options(number).data_dir).unwrap();
+    }
 
     let options = cluster.raft_options(0);
-    fs::remove_dir_all(&options.data_dir).unwrap();
     let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released/log-version-1");
     let backup = File::open(recorded.join("queue.backup")).unwrap();
     let now = WallMs(MachineClock::start().wall_ms());
     restore(backup, options, crate::node::Environment::of_machine().raft, now).unwrap();
 
-    cluster.start(0).await;
+    for number in 0..nodes {
+        cluster.start(number).await;
+    }
     eventually("it serves reads", async || cluster.node(0).node().routing.leads()).await;
     assert_eq!(cluster.node(0).log_version().in_force, 1);
     cluster
+}
+
+/// Writes [`lease_and_delay`] to the log, as an old release would.
+async fn append_lease_and_delay(leader: &Handle) {
+    let replica = &leader.shared().replica;
+    let clock = replica.look(|machine| machine.state().clock());
+    let stamp = Stamp { clock, wall: WallMs(MachineClock::start().wall_ms()) };
+    let commands = lease_and_delay().map(|command| codec::encode_command(&command));
+    replica.propose(codec::encode_entry(stamp, commands.iter())).await.unwrap();
 }
 
 /// Adds and claims the job `leased`, and adds the delayed job `before`.
