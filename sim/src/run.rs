@@ -364,7 +364,7 @@ impl Run<'_> {
             ("snapshot index", self.oracle.snapshot_index),
         ];
         coverage.extend([
-            (NEWEST_VERSION, u64::from(self.cluster.log_version() == queue::VERSION)),
+            (NEWEST_VERSION, u64::from(self.cluster.log_version() == quorate::queue::VERSION)),
             ("slow disks", counts.slow_disks),
             (REFUSED_WRITES, self.cluster.refused_writes()),
             ("flipped bits", counts.flips),

@@ -7,7 +7,7 @@ use quorate::{
     node::{NotAppliedReason, Unavailable},
     queue::{
         Action, BulkAction, Command, Complete, NewJob, Outcome, QueuePattern, QueueRestriction,
-        SaveTarget, SetOwner, Version,
+        SaveTarget, SetOwner,
     },
 };
 use tokio::time::{self, error::Elapsed};

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, time::Duration};
 use quorate::queue::{
     Action, Add, CallEffect, Claim, ClaimedJob, Command, CommandReply, Complete, Fail, JobId,
     JobState, LeaseRef, Patch, QueueName, RequestId, Retry, RetryJobs, SetPlacement, SetQueue,
-    Version, WorkerId,
+    WorkerId,
 };
 use rand::RngExt;
 use tokio::time;

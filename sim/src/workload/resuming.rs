@@ -11,8 +11,7 @@ use quorate::{
     node::Consistency,
     queue::{
         Action, Add, Cancel, Command, CommandReply, Dependencies, JobId, JobOrTombstone, LeaseRef,
-        QueueName, Save, SaveTarget, Signal, State, StepName, Token, Version, WAIT_TIMEOUT_MS_MAX,
-        Wait,
+        QueueName, Save, SaveTarget, Signal, State, StepName, Token, WAIT_TIMEOUT_MS_MAX, Wait,
     },
 };
 use serde_json::{Value, json};

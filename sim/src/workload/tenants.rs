@@ -7,7 +7,7 @@ use quorate::queue::{
     Action, AddToExistingQueue, AddUnique, AddWithConditions, CancelByToken, Command, CommandReply,
     Complete, CompleteUnique, CompleteWithConditions, Conditions, ConfigureQueue, Fail, JobId,
     LeaseRef, NewJob, OnDuplicate, Patch, PauseShare, QueueName, ReleaseWithDetails, Retry,
-    SetLease, SetQueue, SetShareLimits, ShareName, UNIQUE_TAG, Version,
+    SetLease, SetQueue, SetShareLimits, ShareName, UNIQUE_TAG,
 };
 use rand::RngExt;
 
