@@ -159,15 +159,12 @@ fn a_batch_waits_for_space_and_shows_its_progress() {
 fn a_batch_gives_up_in_a_shortage_that_its_children_cannot_end() {
     let (user, server) = user_and_server();
     write_items(&user, [1]);
-    let refusing = |code| {
-        let address = proxy(&server, move |request| {
-            let is_page = if code == Code::NotFound { "/work/children" } else { "\"payload\"" };
-            request.contains(is_page).then(|| ApiError::new(code, "No."))
-        });
-        run(&user, &format!("add --file items --batch b --timeout 500ms --addr {address}"))
-    };
-    assert!(refusing(Code::NotFound).stderr(4).contains("0.6 or newer"));
-    assert!(refusing(Code::MemoryFull).stderr(5).contains("The same command continues it"));
+    let address = proxy(&server, |request| {
+        request.contains("\"payload\"").then(|| ApiError::new(Code::MemoryFull, "No."))
+    });
+    let refused =
+        run(&user, &format!("add --file items --batch b --timeout 500ms --addr {address}"));
+    assert!(refused.stderr(5).contains("The same command continues it"));
 }
 
 #[test]

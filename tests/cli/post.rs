@@ -468,7 +468,7 @@ fn bad_flags_urls_and_secret_files_are_named_but_not_shown() {
         ("--post-breaker", "401,200", "not `200`"),
         ("--post-proxy", "https://ann:hidden@127.0.0.1:1", "--post-proxy must be http://"),
         ("--post-proxy", "http://ann:hidden", "--post-proxy must be http://"),
-        ("--post-proxy", "http://ann:hidden%@127.0.0.1:1", "write `%` as `%25`"),
+        ("--post-proxy", "http://ann:hidden%ff@127.0.0.1:1", "write `%` as `%25`"),
         ("--post-proxy", "@missing", "cannot read missing"),
     ] {
         refuses(&["--post", &url, flag, value], fault);

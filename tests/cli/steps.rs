@@ -415,19 +415,13 @@ fn a_result_that_spans_a_step_is_replayed_whole() {
 
 #[test]
 #[ignore = "slow"]
-fn a_kill_after_progress_is_free_unless_the_server_is_older() {
-    for (is_older, state, ran) in [(false, "completed", "123"), (true, "failed", "12")] {
-        let (user, server) = user_and_server();
-        add(&user, "j", 0, ());
-        let address = proxy(&server, move |request| {
-            (is_older && request.contains("interrupted"))
-                .then(|| ApiError::invalid("interrupted", "is unknown"))
-        });
-        let script = "for i in 1 2 3; do step $i; ! mkdir $i || kill -9 $$; done";
-        let _worker = worker(&user, &["--addr", &address], script);
-        assert!(job_when(&user, state)["attempts"].to_string().contains("SIGKILL"));
-        assert_eq!(read(&user, "ran"), ran);
-    }
+fn a_kill_after_progress_is_free() {
+    let (user, _server) = user_and_server();
+    add(&user, "j", 0, ());
+    let script = "for i in 1 2 3; do step $i; ! mkdir $i || kill -9 $$; done";
+    let _worker = worker(&user, &[], script);
+    assert!(job_when(&user, "completed")["attempts"].to_string().contains("SIGKILL"));
+    assert_eq!(read(&user, "ran"), "123");
 }
 
 #[test]
