@@ -163,7 +163,7 @@ def test_a_third_signal_doesnt_interrupt_the_release_of_jobs(monkeypatch):
     released = []
     handler = SignalHandler(list, lambda: released.append(handler._handle(signal.SIGTERM, None)))
     handler._handle(signal.SIGTERM, None)
-    monkeypatch.setattr("quorate._clock.monotonic", lambda: 1e12)
+    monkeypatch.setattr("quorate._signals.monotonic", lambda: 1e12)
     with pytest.raises(SystemExit):
         handler._handle(signal.SIGTERM, None)
     assert released == [None]
