@@ -395,7 +395,9 @@ async fn a_node_that_leaves_serves_to_the_end() {
         }
         wait_for_claims(&cluster, 2).await;
         node.leave().await;
-        assert_ne!(cluster.leader().await, leaving, "it has handed over, if it had to");
+        // `leave` watches Raft itself, and another task publishes the status a moment later.
+        let has_handed_over = async || cluster.leader().await != leaving;
+        eventually("it has handed over, if it had to", has_handed_over).await;
         assert!(node.is_leaving() && node.lets_wait());
         submit(&node, add("leaving")).await;
         let granted = timeout(TIMEOUT, polls.join_next()).await.unwrap().unwrap().unwrap();
