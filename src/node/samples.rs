@@ -139,6 +139,7 @@ fn name(command: &Command) -> &'static str {
         Command::Announce(_) => "announce",
         Command::AddChildren(_) => "add_children",
         Command::EvictRows(_) => "evict_rows",
+        Command::Proceed(_) => "proceed",
         Command::Operate(operation) => match operation.action {
             Action::RetryJob(_) => "retry_job",
             Action::RetryJobs(_) => "retry_jobs",
@@ -450,6 +451,7 @@ pub(super) fn one_of_each() -> Vec<(&'static str, Command)> {
         names: vec!["n".parse().unwrap()],
         dependencies: queue::Dependencies::Ignore,
     })]);
+    let commands = commands.chain([proceed()]);
     commands.map(|command| (name(&command), command)).collect()
 }
 
@@ -558,6 +560,19 @@ fn commands_since_8() -> [Command; 11] {
         })),
         Command::EvictRows(queue::SetId { parent: JobNumber(1), rev: Rev(2) }),
     ]
+}
+
+fn proceed() -> Command {
+    let name: queue::StepName = "n".parse().unwrap();
+    Command::Proceed(Box::new(queue::Proceed {
+        holding: holding("j", 4),
+        next: queue::NextCall::Step { name: name.clone(), max_attempts: Some(1) },
+        report: Some(queue::RunReport {
+            called: vec![(queue::OutcomeKind::Wait, name.clone())],
+            changed: vec![name],
+        }),
+        keeps_lease: true,
+    }))
 }
 
 fn operate(action: Action) -> Command {

@@ -2,14 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{CallEffect, CommandReply, State};
+use crate::{CallEffect, Change, CommandReply, State};
 
 /// The newest version of the rules that this build knows. Raise it whenever the rules reply to any command differently, keep
 /// other data or know another command. A state follows the version that its log has switched to, so every build keeps all
 /// earlier versions. `tests/queue_model/golden.rs` checks a long history against each version.
-pub const VERSION: u32 = 9;
+pub const VERSION: u32 = 10;
 /// The released versions before the newest.
-const RELEASED: [u32; 6] = [1, 4, 5, 6, 7, 8];
+const RELEASED: [u32; 7] = [1, 4, 5, 6, 7, 8, 9];
 
 /// A version of the rules. A state starts with the first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -38,6 +38,8 @@ impl Version {
     /// A retry can repeat only some steps and children. Unsuccessful children stay as long as their set, and can be retried
     /// while their parent can. A set is cancelled at its deadline. A row notes a result that was stored as text.
     pub const NINTH: Self = Self(9);
+    /// A workflow keeps to one path, and a step's start is recorded. Waits for signals take messages, and receives take signals.
+    pub const TENTH: Self = Self(10);
 
     /// The oldest version at which a server accepts commands. It applies the earlier rules only to replay old logs.
     pub const OLDEST_SERVED: Self = Self::NINTH;
@@ -92,7 +94,12 @@ impl State {
     }
 
     /// Follows a version from the next command on. Does nothing if the state already follows it or a later one.
-    pub(crate) fn switch_to(&mut self, version: Version) -> CommandReply {
+    pub(crate) fn switch_to(
+        &mut self,
+        version: Version,
+        changes: &mut Vec<Change>,
+    ) -> CommandReply {
+        let reaches_tenth = self.version < Version::TENTH && version >= Version::TENTH;
         let once = if version > self.version { CallEffect::First } else { CallEffect::Duplicate };
         if self.version < Version::SEVENTH && version >= Version::SEVENTH {
             self.indexes.dependents.version = version;
@@ -101,6 +108,9 @@ impl State {
         }
         self.version = self.version.max(version);
         self.indexes.dependents.version = self.version;
+        if reaches_tenth {
+            self.wake_jobs_with_messages(changes);
+        }
         CommandReply::Switched(once)
     }
 }

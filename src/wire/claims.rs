@@ -248,6 +248,9 @@ pub struct GrantedWork {
     /// The attempt's time limit in ms, if the job has one. No lease lasts beyond it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run_max_ms: Option<u64>,
+    /// `true` if the job may have saved steps, waits, messages or a checkpoint; absent otherwise.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_saved: bool,
     /// With `dependencies` in the claim: the jobs in `depends_on`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dependencies: Option<Vec<Dependency>>,

@@ -42,7 +42,8 @@ pub fn bodies(bytes: &[u8]) {
     sent_again(bytes, SetRetentionRequest::parse);
     sent_again(bytes, SetQueueRequest::parse);
     sent_again(bytes, SetScheduleRequest::parse);
-    sent_again(bytes, SignalRequest::parse);
+    sent_again(bytes, ProceedRequest::parse);
+    sent_again(bytes, WakeRequest::parse);
     sent_again(bytes, StartRequest::parse);
     sent_again(bytes, TransferRequest::parse);
     sent_again(bytes, WaitRequest::parse);

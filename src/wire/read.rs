@@ -232,7 +232,7 @@ pub struct Job {
     /// `completed` there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dead_letter_of: Option<QueueName>,
-    /// The sleep or signal that the job waits for. `run_at_ms` is then its timeout.
+    /// The wait at which the job is suspended. `run_at_ms` is then its timeout.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waiting_for: Option<StepName>,
     /// The last 8 changes of the job's fields, the oldest first.
@@ -327,7 +327,7 @@ pub struct GetResponse {
     /// With `related=true`: the first 100 jobs that still wait for this job.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dependents: Option<Vec<RelatedJob>>,
-    /// The job's steps, checkpoint, waits and signals. Absent if it has none.
+    /// The job's steps, checkpoint, waits and messages. Absent if it has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub saved: Option<SavedSummary>,
     /// The job's newest set of children. Absent if it has none.

@@ -15,6 +15,7 @@ const TERMINAL: &str = "\"completed\", \"failed\", \"cancelled\" or \"expired\""
 
 /// `POST /work/retry`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[expect(clippy::struct_excessive_bools, reason = "they are the fields of the request")]
 pub struct RetryRequest {
     /// The jobs to retry.
     #[serde(flatten)]
@@ -23,17 +24,20 @@ pub struct RetryRequest {
     /// `false`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ignore_dependencies: bool,
-    /// With `work_id`: forgets the job's steps, checkpoint, waits and signals. Default: `false`, so the job resumes. Like `from`
-    /// and `only`, it can repeat work that the job has refunded or otherwise compensated.
+    /// With `work_id`: forgets the job's steps, checkpoint and waits. Default: `false`, so the job resumes.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub fresh: bool,
-    /// With `work_id`: forgets this step, sleep or signal, and all that the job saved later.
+    /// With `work_id`: forgets this step or wait, and all that the job saved later.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<StepName>,
     /// With `work_id`: runs these failed steps, and the unsuccessful children of these sets, again. All other outcomes stay.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1))]
     pub only: Vec<StepName>,
+    /// With `fresh`, `from` or `only`: also discards a failure after which the job has begun other steps. These may have been a
+    /// refund or another compensation. Default: `false`, so such a retry gets `wrong_state` with `details.later_steps`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
     /// Whether the call only shows what it would do. Default: `false`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
@@ -81,6 +85,7 @@ impl RetryRequest {
             fresh: fields.value("fresh", "true or false")?.unwrap_or(false),
             from: fields.name("from", StepName::parse)?,
             only: fields.names("only", StepName::parse)?,
+            force: fields.value("force", "true or false")?.unwrap_or(false),
             dry_run: fields.value("dry_run", "true or false")?.unwrap_or(false),
             request_id: fields.request_id()?,
         };
@@ -94,6 +99,9 @@ impl RetryRequest {
             }
             (Some(mode), _) if matches!(request.which, Retried::Jobs(_)) => {
                 return Err(ApiError::invalid(mode, "requires `work_id`"));
+            }
+            (None, _) if request.force => {
+                return Err(ApiError::invalid("force", "requires `fresh`, `from` or `only`"));
             }
             _ if has_only && request.only.is_empty() => {
                 return Err(ApiError::invalid("only", "must have at least one name"));

@@ -1,4 +1,4 @@
-//! Jobs that resume: steps, checkpoints, waits and signals.
+//! Jobs that resume: steps, checkpoints and waits.
 
 use std::collections::BTreeMap;
 
@@ -7,17 +7,14 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::{
-    ApiError, ChildCounts, FailedStep, SavedError, TOPICS_MAX, UnreadMessage,
+    ApiError, ChildCounts, FailedStep, SavedError, StopSummary, TOPICS_MAX, UnreadMessage,
     fields::{Fields, missing},
     jobs::work_id,
     query,
     schema::{DurationMs, with_worker},
     settle::{finish, report},
 };
-use crate::queue::{
-    JobId, OutcomeKind, Rev, SAVED_VALUE_BYTES_MAX, StepName, Token, WAIT_TIMEOUT_MS_MAX,
-    WaitStatus,
-};
+use crate::queue::{JobId, OutcomeKind, Rev, StepName, Token, WAIT_TIMEOUT_MS_MAX, WaitStatus};
 
 /// The largest integer that is exact in every JSON parser.
 const NUMBER_MAX: u64 = (1 << 53) - 1;
@@ -114,11 +111,11 @@ impl SaveRequest {
     }
 }
 
-fn flag(fields: &mut Fields<'_>, name: &str) -> Result<bool, ApiError> {
+pub(super) fn flag(fields: &mut Fields<'_>, name: &str) -> Result<bool, ApiError> {
     Ok(fields.value(name, "true or false")?.unwrap_or(false))
 }
 
-fn requires(field: &str, other: &str) -> ApiError {
+pub(super) fn requires(field: &str, other: &str) -> ApiError {
     ApiError::invalid(field, format!("requires {other}"))
 }
 
@@ -153,13 +150,13 @@ pub struct WaitRequest {
     pub work_id: JobId,
     /// The token from the claim's response.
     pub token: Token,
-    /// The name of the signal, the sleep or the set of children.
+    /// The name of the receive, the sleep or the set of children.
     pub name: StepName,
     /// How long to wait. The first call with this name fixes the deadline. Default: no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<DurationMs>")]
     pub timeout_ms: Option<u64>,
-    /// Whether to show the job as sleeping. A signal still wakes it. Default: `false`.
+    /// Whether the wait is a sleep, which takes no message. Default: `false`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub sleep: bool,
     /// Whether the worker keeps the job and asks again, because it has unsaved work. Default: `false`.
@@ -169,8 +166,8 @@ pub struct WaitRequest {
     /// `false`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub workflow: bool,
-    /// With `workflow`: waits for the oldest message of these topics instead of a signal. The response's `value` is then
-    /// `{"topic", "value"}`.
+    /// With `workflow`: waits for the oldest message of these topics. The response's `value` is then `{"topic", "value"}`.
+    /// Default: the wait takes a message whose topic is its `name`, and returns only that message's value.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1, max = TOPICS_MAX))]
     pub topics: Vec<StepName>,
@@ -184,7 +181,7 @@ pub struct WaitRequest {
 }
 
 impl WaitRequest {
-    /// A wait for a signal without a time limit, which releases the job.
+    /// A wait without a time limit, which releases the job.
     pub fn new(work_id: JobId, token: Token, name: StepName) -> Self {
         Self {
             work_id,
@@ -232,8 +229,8 @@ impl WaitRequest {
     }
 }
 
-fn name(fields: &mut Fields<'_>) -> Result<StepName, ApiError> {
-    fields.name("name", StepName::parse)?.ok_or_else(|| missing("name", "the signal's name"))
+pub(super) fn name(fields: &mut Fields<'_>) -> Result<StepName, ApiError> {
+    fields.name("name", StepName::parse)?.ok_or_else(|| missing("name", "the name of the wait"))
 }
 
 /// The response to `wait`.
@@ -243,59 +240,13 @@ pub struct WaitResponse {
     pub status: WaitStatus,
     /// The job's id.
     pub work_id: JobId,
-    /// After `signalled`: the signal's value. For a set of children: its counts and `digest`, and all its `items` if they fit
+    /// After `signalled`: the message, or `null` for a sleep that was ended early. For a set of children: its counts and `digest`, and all its `items` if they fit
     /// in 1 KiB. Otherwise `null`.
     pub value: Box<RawValue>,
     /// After the timeout of a set of children: their current counts, which may still change. Absent otherwise.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub children: Option<ChildCounts>,
     /// `true` if an earlier call got the same response; absent otherwise.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub duplicate: bool,
-    /// The revision of this response.
-    pub rev: Rev,
-}
-
-/// `POST /work/signal`.
-#[derive(Debug, Clone, Serialize, JsonSchema)]
-pub struct SignalRequest {
-    /// The job's id.
-    pub work_id: JobId,
-    /// The signal's name. A job takes one value for each name.
-    pub name: StepName,
-    /// Any JSON, up to 256 KiB. Default: `null`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub value: Option<Box<RawValue>>,
-}
-
-impl SignalRequest {
-    /// Reads a body.
-    pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        let mut fields = Fields::of_body(body)?;
-        let (work_id, name) = (work_id(&mut fields)?, name(&mut fields)?);
-        let value = optional_value(&mut fields)?;
-        fields.finish_of::<Self>().map(|()| Self { work_id, name, value })
-    }
-}
-
-/// Takes the value of a signal or a message.
-pub(super) fn optional_value(fields: &mut Fields<'_>) -> Result<Option<Box<RawValue>>, ApiError> {
-    match fields.raw("value") {
-        Some(value) if value.get().len() > SAVED_VALUE_BYTES_MAX => {
-            Err(ApiError::too_large("value", value.get().len(), SAVED_VALUE_BYTES_MAX))
-        }
-        value => Ok(value.map(ToOwned::to_owned)),
-    }
-}
-
-/// The response to `signal`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct SignalResponse {
-    /// Always `signalled`.
-    pub status: WaitStatus,
-    /// The job's id.
-    pub work_id: JobId,
-    /// `true` if the job already had this signal; absent otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
     /// The revision of this response.
@@ -312,6 +263,9 @@ pub struct SavedQuery {
     /// Also returns `errors`, `order`, `restarts` and `step_attempts`. Default: `false`.
     #[serde(default)]
     pub workflow: bool,
+    /// Returns every message in `waits` as `{"topic", "value"}`, also that of a wait without `topics`. Default: `false`.
+    #[serde(default)]
+    pub messages: bool,
 }
 
 impl SavedQuery {
@@ -324,9 +278,10 @@ impl SavedQuery {
         let parameters = query::parameters(query.unwrap_or_default(), kinds)?;
         let mut fields = Fields::of_parameters(&parameters)?;
         let workflow = fields.boolean_parameter("workflow")?.unwrap_or(false);
+        let messages = fields.boolean_parameter("messages")?.unwrap_or(false);
         let token = fields.has("token").then(|| fields.token()).transpose()?;
         let name = fields.name("name", StepName::parse)?;
-        fields.finish_of::<Self>().map(|()| Self { token, name, workflow })
+        fields.finish_of::<Self>().map(|()| Self { token, name, workflow, messages })
     }
 }
 
@@ -338,7 +293,7 @@ pub struct SavedResponse {
     /// The value of each saved step, by its name.
     #[schemars(with = "BTreeMap<String, Box<RawValue>>")]
     pub steps: BTreeMap<StepName, Box<RawValue>>,
-    /// The sleeps, waits and signals, by their names.
+    /// The sleeps, receives and sets of children, by their names.
     #[schemars(with = "BTreeMap<String, SavedWait>")]
     pub waits: BTreeMap<StepName, SavedWait>,
     /// The value of the last checkpoint, or `null`.
@@ -357,12 +312,12 @@ pub struct SavedResponse {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<Vec<Vec<String>>>")]
     pub order: Option<Vec<(OutcomeKind, StepName)>>,
-    /// With `workflow`, in the form of `order`: the steps and waits that a strict workflow need not call. They are the signals that
-    /// it hasn't waited for yet, and what followed a failure that a retry with `only` has forgotten.
+    /// With `workflow`, in the form of `order`: the steps and waits that the job need not call, because they followed a failure that
+    /// a retry with `only` has forgotten.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<Vec<Vec<String>>>")]
     pub optional: Option<Vec<(OutcomeKind, StepName)>>,
-    /// With `workflow`: the steps that were between their attempts when the job was retried. A strict workflow must call them.
+    /// With `workflow`: the steps that have started, and have neither a value nor an error.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub started: Vec<StepName>,
     /// With `workflow`: how often the job has restarted.
@@ -382,12 +337,12 @@ pub struct SavedResponse {
     pub rev: Rev,
 }
 
-/// A sleep, a wait, or a signal that came before its wait.
+/// A sleep, a receive, or the wait for a set of children.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct SavedWait {
     /// Its state.
     pub status: WaitStatus,
-    /// The signal's value, a message as `{"topic", "value"}`, the counts of a set of children, or `null`.
+    /// The message, the counts of a set of children, or `null`.
     pub value: Box<RawValue>,
     /// Whether `wait` has returned this result. Later attempts can then skip that call.
     pub read: bool,
@@ -427,14 +382,14 @@ impl SavedResponse {
     }
 }
 
-/// What a job has saved, without the values of its steps and signals.
+/// What a job has saved, without the values of its steps and messages.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct SavedSummary {
     /// The steps, oldest first.
     pub steps: Vec<StepSummary>,
-    /// The sleeps, waits and signals, oldest first.
+    /// The sleeps, receives and sets of children, oldest first.
     pub waits: Vec<WaitSummary>,
-    /// The name of the sleep or the signal that the job waits for now.
+    /// The name of the wait at which the job is suspended now.
     pub waiting_for: Option<StepName>,
     /// The value of the last checkpoint, or `null`.
     pub checkpoint: Box<RawValue>,
@@ -445,6 +400,12 @@ pub struct SavedSummary {
     /// The steps of a workflow whose latest attempt has failed, oldest first; absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failed_steps: Vec<FailedStep>,
+    /// The steps that have started and have no outcome; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub started_steps: Vec<StepName>,
+    /// What the workflow has missed, if it has left its path; absent otherwise.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stopped: Option<StopSummary>,
     /// The unread messages, oldest first; absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unread_messages: Vec<UnreadMessage>,
@@ -467,7 +428,7 @@ pub struct StepSummary {
     pub saved_at_ms: u64,
 }
 
-/// A sleep, a wait or a signal.
+/// A sleep, a receive, or the wait for a set of children.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WaitSummary {
     /// Its name.
@@ -481,9 +442,6 @@ pub struct WaitSummary {
     /// For a receive: the topics that it waits for, or the topic of its message; absent otherwise.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub topics: Vec<StepName>,
-    /// `true` for a signal that the job hasn't read; absent otherwise.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub unread: bool,
     /// For a set of children: their numbers; absent otherwise.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub children: Option<ChildCounts>,

@@ -26,7 +26,7 @@ pub struct Reason {
     /// A machine-readable reason.
     pub code: WhyCode,
     /// If `code` is `other`: a machine-readable reason. Currently `share_max_leased`, `share_rate`, `share_paused`,
-    /// `dead_letter`, `signal`, `sleep`, `message`, `children`, `unsuccessful_children`, `failed_step`, `unread_messages`, `unread_signals` or `last_attempt`; newer
+    /// `dead_letter`, `stopped`, `sleep`, `message`, `children`, `unsuccessful_children`, `failed_step`, `unread_messages` or `last_attempt`; newer
     /// servers may have more. Absent for all other reasons.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subcode: Option<String>,

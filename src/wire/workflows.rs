@@ -1,4 +1,4 @@
-//! Workflows: the errors of steps, messages, and restarts.
+//! Workflows: the errors of steps, messages, sleeps that end early, and restarts.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -8,12 +8,14 @@ use super::{
     ApiError,
     fields::{Fields, missing},
     jobs::work_id,
-    saved::optional_value,
+    saved::name,
     schema::with_worker,
     settle::{finish, report},
     text,
 };
-use crate::queue::{JobId, MAX_ATTEMPTS_MAX, Rev, StepName, Token, WAIT_TIMEOUT_MS_MAX};
+use crate::queue::{
+    JobId, MAX_ATTEMPTS_MAX, Rev, SAVED_VALUE_BYTES_MAX, StepName, Token, WAIT_TIMEOUT_MS_MAX,
+};
 
 /// The most topics of one wait.
 pub const TOPICS_MAX: usize = 16;
@@ -83,12 +85,50 @@ impl SendRequest {
     }
 }
 
+fn optional_value(fields: &mut Fields<'_>) -> Result<Option<Box<RawValue>>, ApiError> {
+    match fields.raw("value") {
+        Some(value) if value.get().len() > SAVED_VALUE_BYTES_MAX => {
+            Err(ApiError::too_large("value", value.get().len(), SAVED_VALUE_BYTES_MAX))
+        }
+        value => Ok(value.map(ToOwned::to_owned)),
+    }
+}
+
 /// The response to `send`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SendResponse {
     /// The job's id.
     pub work_id: JobId,
     /// Whether the job already knew the key, and so ignored the message.
+    pub duplicate: bool,
+    /// The revision of this response.
+    pub rev: Rev,
+}
+
+/// `POST /work/wake`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct WakeRequest {
+    /// The job's id.
+    pub work_id: JobId,
+    /// The name of a sleep that the job has reached.
+    pub name: StepName,
+}
+
+impl WakeRequest {
+    /// Reads a body.
+    pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
+        let mut fields = Fields::of_body(body)?;
+        let request = Self { work_id: work_id(&mut fields)?, name: name(&mut fields)? };
+        fields.finish_of::<Self>().map(|()| request)
+    }
+}
+
+/// The response to `wake`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct WakeResponse {
+    /// The job's id.
+    pub work_id: JobId,
+    /// Whether an earlier call has already ended the sleep.
     pub duplicate: bool,
     /// The revision of this response.
     pub rev: Rev,

@@ -122,6 +122,7 @@ impl AttemptContext {
             token: Some(self.work.token),
             name: StepName::parse("none").ok(),
             workflow: false,
+            messages: false,
         };
         let saved = timeout(BACKLOG_TIMEOUT, self.client.saved(&self.work.work_id, &query)).await;
         saved.ok()?.ok()?.value.backlog_interval_ms.map(Duration::from_millis)
@@ -287,7 +288,12 @@ impl AttemptContext {
 
     /// Ends an attempt whose work was stopped: because the job is lost, or with `None` because the worker ends.
     async fn on_stopped(&self, why: Option<Lost>, is_unstarted: bool) -> HostHealthVerdict {
-        let query = SavedQuery { token: Some(self.work.token), name: None, workflow: false };
+        let query = SavedQuery {
+            token: Some(self.work.token),
+            name: None,
+            workflow: false,
+            messages: false,
+        };
         if why == Some(Lost::Taken)
             && let Ok(Err(refusal)) =
                 timeout(ENDED_AS_TIMEOUT, self.client.saved(&self.work.work_id, &query)).await

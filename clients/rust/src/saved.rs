@@ -1,4 +1,4 @@
-//! The calls of jobs that resume: steps, checkpoints, waits, signals, messages and restarts.
+//! The calls of jobs that resume: steps, checkpoints, waits, messages and restarts.
 
 use std::time::Duration;
 
@@ -11,9 +11,9 @@ use crate::{
     queue::{JobId, StepName, WaitStatus},
     transport::{PreparedRequest, RetryPolicy},
     wire::{
-        RestartRequest, SaveRequest, SaveResponse, SavedQuery, SavedResponse, SendRequest,
-        SendResponse, SettleResponse, SignalRequest, SignalResponse, WaitRequest, WaitResponse,
-        percent_encoded,
+        ProceedRequest, ProceedResponse, ProceedStatus, RestartRequest, SaveRequest, SaveResponse,
+        SavedQuery, SavedResponse, SendRequest, SendResponse, SettleResponse, WaitRequest,
+        WaitResponse, WakeRequest, WakeResponse, percent_encoded,
     },
     worker::resume::{ResumeEvent, note},
 };
@@ -26,10 +26,12 @@ impl Client {
         query: &SavedQuery,
     ) -> Result<Answer<SavedResponse>, ClientError> {
         let workflow = query.workflow.then(|| "workflow=true".to_owned());
+        let messages = query.messages.then(|| "messages=true".to_owned());
         let token = query.token.map(|token| format!("token={}", token.0));
         let name =
             query.name.as_ref().map(|name| format!("name={}", percent_encoded(name.as_str())));
-        let query: Vec<String> = token.into_iter().chain(name).chain(workflow).collect();
+        let query: Vec<String> =
+            token.into_iter().chain(name).chain(workflow).chain(messages).collect();
         let path = format!("/work/saved/{work_id}?{}", query.join("&"));
         self.read(path.trim_end_matches('?'), RetryPolicy::UntilDeadline).await
     }
@@ -45,7 +47,7 @@ impl Client {
         response
     }
 
-    /// Returns a signal, a message or the timeout, or else releases the job until one of them comes. After `waiting`
+    /// Returns a message or the timeout, or else releases the job until one of them comes. After `waiting`
     /// without `keep_lease`, the function of a [`Worker`](crate::Worker) must return, and its result is ignored.
     /// Treats a shortage like [`Client::save`].
     pub async fn wait(&self, request: &WaitRequest) -> Result<Answer<WaitResponse>, ClientError> {
@@ -62,12 +64,31 @@ impl Client {
         response
     }
 
-    /// Stores a signal in a job, and wakes the job if it waits for that signal.
-    pub async fn signal(
+    /// Asks whether a workflow's run may start a step, wait or end. After `stopped`, the function of a [`Worker`](crate::Worker)
+    /// must return, and its result is ignored. Treats a shortage like [`Client::save`].
+    pub async fn proceed(
         &self,
-        request: &SignalRequest,
-    ) -> Result<Answer<SignalResponse>, ClientError> {
-        self.post("/work/signal", request).await
+        request: &ProceedRequest,
+    ) -> Result<Answer<ProceedResponse>, ClientError> {
+        note(request.token, ResumeEvent::WaitSent);
+        let response = self.post_unless_short::<ProceedResponse>("/work/proceed", request).await;
+        if response.is_ok() && request.save.is_some() {
+            note(request.token, ResumeEvent::Saved);
+        }
+        let event = match &response {
+            Ok(response) if response.value.status == ProceedStatus::Stopped => {
+                ResumeEvent::Released
+            }
+            Ok(_) => ResumeEvent::WaitOver,
+            Err(error) => ResumeEvent::Failed(error),
+        };
+        note(request.token, event);
+        response
+    }
+
+    /// Ends a sleep that a job has reached.
+    pub async fn wake(&self, request: &WakeRequest) -> Result<Answer<WakeResponse>, ClientError> {
+        self.post("/work/wake", request).await
     }
 
     /// Appends a message to a job's mailbox. Generates a missing key, so that the client's own retries add it only once.

@@ -196,7 +196,6 @@ fn wait_in_a_line(wait: &WaitSummary, now_ms: u64) -> String {
         (WaitStatus::Signalled, _) if children.is_some() => "finished",
         (WaitStatus::Waiting, _) if topics.is_some() => "waiting for a message",
         (WaitStatus::Signalled, _) if topics.is_some() => "received a message",
-        (WaitStatus::Signalled, _) if wait.unread => "signalled, unread",
         (WaitStatus::Waiting, true) => "sleeping",
         (WaitStatus::Waiting, false) => "waiting for the signal",
         (WaitStatus::Signalled, _) => "signalled",

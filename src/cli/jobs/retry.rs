@@ -20,7 +20,7 @@ use crate::{
         session::Session,
     },
     client::{Answer, ClientError},
-    queue::{JobId, JobState, QueueName, StepName, WaitStatus},
+    queue::{JobId, JobState, QueueName, StepName},
     wire::{BulkDeed, PAGE_MAX, Retried, RetriedJobs, RetryRequest, RetryResponse, SavedSummary},
 };
 
@@ -98,6 +98,7 @@ impl RetryArgs {
                     fresh: self.fresh,
                     from: self.from,
                     only: self.only,
+                    force: false,
                     ignore_dependencies,
                     dry_run,
                     request_id: None,
@@ -184,14 +185,6 @@ fn warn_of_discarded(before: &SavedSummary, after: Option<&SavedSummary>) {
     if after.is_some_and(|after| after.restarts != before.restarts) {
         return;
     }
-    for name in before.waits.iter().filter(|wait| wait.unread).map(|wait| &wait.name) {
-        let mut kept = after.iter().flat_map(|after| &after.waits);
-        if !kept.any(|wait| wait.name == *name && wait.status == WaitStatus::Signalled) {
-            print_stderr(&format!(
-                "warning: this retry discards the unread signal `{name}`; send it again with `queue signal`\n"
-            ));
-        }
-    }
     if before.restarts.is_none() && after.map_or(0, |after| after.number) < before.number {
         print_stderr("warning: this retry discards the job's checkpoint\n");
     }
@@ -219,6 +212,7 @@ async fn retry_many(
             fresh: false,
             from: None,
             only: Vec::new(),
+            force: false,
             ignore_dependencies: false,
             dry_run: false,
             request_id: None,

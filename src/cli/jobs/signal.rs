@@ -5,12 +5,11 @@ use clap::Args;
 use crate::{
     cli::{
         base::{Exit, Failure},
-        input,
         output::report::{CommandOutput, Table, serde_name},
         session::Session,
     },
-    queue::{JobId, SAVED_VALUE_BYTES_MAX, StepName},
-    wire::SignalRequest,
+    queue::{JobId, StepName},
+    wire::WakeRequest,
 };
 
 const EXAMPLES: &str = "\
@@ -38,10 +37,9 @@ pub(crate) struct SignalArgs {
 impl SignalArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         let Self { work_id, name, value } = self;
-        let value =
-            value.map(|given| input::json("--value", &given, SAVED_VALUE_BYTES_MAX)).transpose()?;
-        let response = session.client.signal(&SignalRequest { work_id, name, value }).await?;
-        let status = serde_name(&response.value.status);
+        drop(value);
+        let response = session.client.wake(&WakeRequest { work_id, name }).await?;
+        let status = serde_name(&"woken");
         let pairs =
             [("work_id", response.value.work_id.into()), ("status", status.as_str().into())];
         let duplicate =

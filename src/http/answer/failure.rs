@@ -161,8 +161,8 @@ fn refused_by_saved(job: &JobId, reason: SavedRefusal) -> ApiError {
         }
         SavedRefusal::OverLimit => {
             let text = format!(
-                "can have at most {SAVED_NAMES_MAX} steps and waits with {SAVED_BYTES_MAX} bytes of values, and as much in \
-                 signals. In a loop, use a workflow and restart it. Store large data elsewhere"
+                "can have at most {SAVED_NAMES_MAX} steps and waits with {SAVED_BYTES_MAX} bytes of values. In a loop, \
+                 restart the workflow. Store large data elsewhere"
             );
             error(Code::PayloadTooLarge, &text).with("field", "value")
         }
@@ -171,16 +171,15 @@ fn refused_by_saved(job: &JobId, reason: SavedRefusal) -> ApiError {
             "is a dead letter, so it can't save or wait. Move it back first",
         ),
         SavedRefusal::OtherValue => {
-            let text = "already has this signal with another value. Use another `name`";
-            error(Code::IdConflict, text).with("field", "value")
+            let text = "no longer sleeps there, because another call has ended the sleep";
+            error(Code::WrongState, text).with("field", "name")
         }
         SavedRefusal::TimedOut => {
-            let text = "no longer waits for this signal, because the wait has timed out";
+            let text = "no longer sleeps there, because the sleep is over";
             error(Code::WrongState, text).with("field", "name")
         }
         SavedRefusal::Shortage => {
-            let text =
-                "has an unread signal or message, and gets no more while space is short. Try again";
+            let text = "has an unread message, and gets no more while space is short. Try again";
             error(Code::MemoryFull, text).with("retry_after_ms", SHORTAGE_RETRY_AFTER_MS)
         }
         SavedRefusal::IsReceive => {
@@ -206,7 +205,7 @@ fn refused_by_saved(job: &JobId, reason: SavedRefusal) -> ApiError {
             error(Code::WrongState, text).with("field", "name")
         }
         SavedRefusal::NotASet => {
-            let text = "already has a wait or a signal with this name. Use another `name`";
+            let text = "already has a wait with this name. Use another `name`";
             error(Code::WrongState, text).with("field", "name")
         }
         SavedRefusal::PartlyAdded => {
@@ -239,7 +238,7 @@ fn refused_by_saved(job: &JobId, reason: SavedRefusal) -> ApiError {
             error(Code::Forbidden, text)
         }
         SavedRefusal::IsWaiting => {
-            let text = "sleeps, or waits for a signal or for its children. `queue why` says what ends that wait";
+            let text = "sleeps, or waits for a message or for its children. `queue why` says what ends that wait";
             error(Code::WrongState, text)
         }
     }

@@ -57,7 +57,7 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     let children = saved.as_ref().and_then(SavedView::newest_set);
     let children = children
         .map(|(name, counts)| ChildrenSummary { name: name.clone(), counts: counts.into() });
-    let saved = saved.as_ref().and_then(super::saved::summary);
+    let saved = saved.as_ref().and_then(|saved| super::saved::summary(&found.work_id, saved));
     let body = GetResponse { job: found, dependencies, dependents, saved, children, rev };
     Ok(Reply::ok(&body).at(rev).seen(query.freshness))
 }

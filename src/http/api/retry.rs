@@ -11,11 +11,15 @@ use crate::{
             Call,
             steps::{self, JobActionCost, MultiEntryCall, StepPlan},
         },
-        convert::{command, present::OperationResult},
+        convert::{
+            command,
+            present::{OperationResult, path::refused_retry},
+        },
     },
     node::{Consistency, Unavailable, ValueAtRevision},
     queue::{
-        Action, Dependencies, JobId, Rejection, RequestId, RetryJobs, RetrySearch, Rev, State,
+        Action, Dependencies, Discarded, JobId, Rejection, RequestId, RetryJobs, RetrySearch, Rev,
+        State,
     },
     wire::{Done, Retried, RetryRequest, RetryResponse},
 };
@@ -38,6 +42,13 @@ async fn retry_now(
     request: RetryRequest,
     dependencies: Dependencies,
 ) -> Result<RetryResponse, Failure> {
+    if let Retried::Job { work_id } = &request.which
+        && discards_outcomes(&request)
+    {
+        let request_id = call.request_id(request.request_id.clone())?;
+        check_job(call, work_id, &request, dependencies, Some(&request_id)).await?;
+    }
+
     let RetryRequest { which, fresh, from, only, request_id, .. } = request;
     let (done, rev) = match which.clone() {
         Retried::Job { work_id } if fresh || from.is_some() => {
@@ -152,6 +163,44 @@ fn how_many(state: &State, retry: &RetryJobs) -> Option<usize> {
     Some(usize::try_from(count).unwrap_or(usize::MAX))
 }
 
+fn discards_outcomes(request: &RetryRequest) -> bool {
+    request.fresh || request.from.is_some() || !request.only.is_empty()
+}
+
+/// Checks that one job can be retried, and that this undoes no compensation by accident. The repeat of an applied request passes.
+async fn check_job(
+    call: &Call,
+    job: &JobId,
+    request: &RetryRequest,
+    dependencies: Dependencies,
+    request_id: Option<&RequestId>,
+) -> Result<Rev, Failure> {
+    let handled_failure = |state: &State| {
+        if request_id.is_some_and(|id| state.remembers_operation(id)) {
+            return Ok(None);
+        }
+        let discarded = if !request.only.is_empty() {
+            state.check_retry_only(job, &request.only, dependencies)?;
+            Discarded::Only(&request.only)
+        } else if discards_outcomes(request) {
+            state.check_retry_from(job, dependencies)?;
+            Discarded::From(state.can_forget(job, request.from.as_ref())?)
+        } else {
+            return state.can_retry(job, dependencies).map(|()| None);
+        };
+        Ok(state.handled_failure(job, discarded))
+    };
+    let ValueAtRevision { value, rev } =
+        call.server.handle.read(Consistency::Linearizable, call.hold, handled_failure).await?;
+
+    match value.map_err(|rejection| refused(rejection, rev))? {
+        Some(failure) if !request.force => {
+            Err(Failure { rev: Some(rev), ..refused_retry(job, &failure).into() })
+        }
+        _ => Ok(rev),
+    }
+}
+
 /// The response to a dry run. Proposes nothing.
 async fn dry_run_of(
     call: &Call,
@@ -161,19 +210,7 @@ async fn dry_run_of(
     let mut skipped = None;
     let (work_ids, more, rev) = match &request.which {
         Retried::Job { work_id } => {
-            let looked = |state: &State| {
-                if !request.only.is_empty() {
-                    state.check_retry_only(work_id, &request.only, dependencies)?;
-                } else if request.fresh || request.from.is_some() {
-                    state.check_retry_from(work_id, dependencies)?;
-                } else {
-                    state.can_retry(work_id, dependencies)?;
-                }
-                state.can_forget(work_id, request.from.as_ref())
-            };
-            let ValueAtRevision { value, rev } =
-                call.server.handle.read(Consistency::Linearizable, call.hold, looked).await?;
-            value.map_err(|rejection| refused(rejection, rev))?;
+            let rev = check_job(call, work_id, request, dependencies, None).await?;
             (vec![work_id.clone()], false, rev)
         }
         Retried::Jobs(asked) => {

@@ -10,8 +10,8 @@ use hyper::{
 
 use super::{
     admin, audit, bulk, ca, children, claims, closing, cluster, dashboard, dead_letters, events,
-    history, jobs, lease, list, logs, metrics, openapi, peers, queues, read, retention, retry,
-    saved, schedules, settle, signals, statistics, tokens, voters, why, workers,
+    history, jobs, lease, list, logs, messages, metrics, openapi, peers, proceed, queues, read,
+    retention, retry, saved, schedules, settle, statistics, tokens, voters, why, workers,
 };
 use crate::{
     http::{
@@ -35,17 +35,17 @@ use crate::{
         GetScheduleQuery, GossipKeysResponse, Health, HeartbeatRequest, HeartbeatResponse,
         HistoryQuery, HistoryResponse, LeaseQuery, LeaseStatus, ListQuery, ListResponse, LogsQuery,
         LogsResponse, NamesQuery, NodeStatus, OperationRequest, PageQuery, PauseQueueRequest,
-        PeersResponse, QueueOperated, QueueResponse, QueuesResponse, RatesQuery, RatesResponse,
-        ReadQuery, Ready, ReleaseRequest, ReloadResponse, RemoveVoterRequest, RestartRequest,
-        ResumeQueueRequest, RetentionResponse, RetryRequest, RetryResponse, RevokeTokenResponse,
-        SaveRequest, SaveResponse, SavedQuery, SavedResponse, ScheduleOperated, ScheduleResponse,
-        SchedulesQuery, SchedulesResponse, SendRequest, SendResponse, SetDeadLettersRequest,
-        SetQueueRequest, SetQueueResponse, SetRetentionRequest, SetScheduleRequest, SettleResponse,
-        SharesResponse, ShutdownResponse, SignalRequest, SignalResponse, SnapshotResponse,
-        StartRequest, StatusQuery, TokensResponse, TransferRequest, TransferResponse, UsageQuery,
-        UsageResponse, VoterRequest, VoterResponse, WaitRequest, WaitResponse, WhyResponse,
-        WorkStatus, WorkerOperated, WorkerResponse, WorkersResponse, WriteLogsRequest,
-        WriteLogsResponse,
+        PeersResponse, ProceedRequest, ProceedResponse, QueueOperated, QueueResponse,
+        QueuesResponse, RatesQuery, RatesResponse, ReadQuery, Ready, ReleaseRequest,
+        ReloadResponse, RemoveVoterRequest, RestartRequest, ResumeQueueRequest, RetentionResponse,
+        RetryRequest, RetryResponse, RevokeTokenResponse, SaveRequest, SaveResponse, SavedQuery,
+        SavedResponse, ScheduleOperated, ScheduleResponse, SchedulesQuery, SchedulesResponse,
+        SendRequest, SendResponse, SetDeadLettersRequest, SetQueueRequest, SetQueueResponse,
+        SetRetentionRequest, SetScheduleRequest, SettleResponse, SharesResponse, ShutdownResponse,
+        SnapshotResponse, StartRequest, StatusQuery, TokensResponse, TransferRequest,
+        TransferResponse, UsageQuery, UsageResponse, VoterRequest, VoterResponse, WaitRequest,
+        WaitResponse, WakeRequest, WakeResponse, WhyResponse, WorkStatus, WorkerOperated,
+        WorkerResponse, WorkersResponse, WriteLogsRequest, WriteLogsResponse,
     },
 };
 
@@ -400,6 +400,11 @@ fn steps() -> Vec<Route> {
             .of::<JobId>()
             .query::<SavedQuery>(&["token", "name", "workflow"])
             .returns::<SavedResponse>(),
+        Route::new(Method::POST, "/work/proceed", CLAIM, proceed::proceed)
+            .fails(SAVES)
+            .with_summary("Checks that a workflow's run is on the job's path, before it starts a step, waits or ends.")
+            .takes::<ProceedRequest>()
+            .returns::<ProceedResponse>(),
         Route::new(Method::POST, "/work/save", CLAIM, saved::save)
             .fails(SAVES)
             .with_summary("Saves the result or the error of a step, or a checkpoint.")
@@ -408,28 +413,21 @@ fn steps() -> Vec<Route> {
         Route::new(Method::POST, "/work/wait", CLAIM, saved::wait)
             .fails(SAVES)
             .with_summary(
-                "Returns a signal, a message or the timeout, or releases the job until one of them comes.",
+                "Returns a message or the timeout, or releases the job until one of them comes.",
             )
             .takes::<WaitRequest>()
             .returns::<WaitResponse>(),
-        Route::new(Method::POST, "/work/signal", CHANGE, signals::signal)
-            .fails(&[
-                Code::NotFound,
-                Code::WrongState,
-                Code::IdConflict,
-                Code::PayloadTooLarge,
-                Code::DiskFull,
-                Code::MemoryFull,
-            ])
-            .with_summary("Stores a signal in a job, and wakes the job if it waits for it.")
-            .takes::<SignalRequest>()
-            .returns::<SignalResponse>(),
-        Route::new(Method::POST, "/work/send", CHANGE, signals::send)
+        Route::new(Method::POST, "/work/send", CHANGE, messages::send)
             .fails(&[Code::NotFound, Code::WrongState, Code::QueueFull, Code::PayloadTooLarge, Code::DiskFull, Code::MemoryFull])
             .with_summary("Adds a message to a job's mailbox, and wakes the job if it waits for the topic.")
             .takes::<SendRequest>()
             .takes_idempotency_key()
             .returns::<SendResponse>(),
+        Route::new(Method::POST, "/work/wake", CHANGE, messages::wake)
+            .fails(&[Code::NotFound, Code::WrongState, Code::DiskFull, Code::MemoryFull])
+            .with_summary("Ends a sleep that a job has reached.")
+            .takes::<WakeRequest>()
+            .returns::<WakeResponse>(),
         Route::new(Method::POST, "/work/restart", CLAIM, saved::restart)
             .fails(SAVES)
             .with_summary("Replaces a job's steps and waits with a checkpoint, and releases the job.")
@@ -866,7 +864,13 @@ fn is_operators(path: &str) -> bool {
 }
 
 fn no_such_path(path: &str) -> Response {
-    let error = ApiError::new(Code::NotFound, format!("There is no path {path}."));
+    let hint = match path {
+        "/work/signal" => {
+            " Use /work/send with the signal's name as `topic`, or /work/wake to end a sleep."
+        }
+        _ => "",
+    };
+    let error = ApiError::new(Code::NotFound, format!("There is no path {path}.{hint}"));
     Failure::from(error.with("path", path)).into()
 }
 

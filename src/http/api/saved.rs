@@ -1,6 +1,6 @@
 //! Jobs that resume: `GET /work/saved/{work_id}`, `POST /work/save`, `/work/wait`, `/work/restart`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{
     Value,
@@ -17,7 +17,7 @@ use crate::{
     node::{Consistency, Unavailable, ValueAtRevision},
     queue::{
         self, CallEffect, ChildrenView, Command, CommandReply, Fail, JobId, LeaseRef, NamedValue,
-        Restart, Retry, Rev, SAVED_VALUE_BYTES_MAX, Save, SavedView, State, StepErrorView,
+        Outcome, Restart, Retry, Rev, SAVED_VALUE_BYTES_MAX, Save, SavedView, State, StepErrorView,
         StepFailure, StepName, Token, WAIT_TIMEOUT_MS_MAX, Wait, WaitStatus, WaitView,
         WorkflowWait,
     },
@@ -30,7 +30,7 @@ use crate::{
 
 pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     let work_id = call.named("work_id", JobId::parse)?;
-    let SavedQuery { token, name, workflow } = SavedQuery::parse(call.query.as_deref())?;
+    let SavedQuery { token, name, workflow, messages } = SavedQuery::parse(call.query.as_deref())?;
     if token.is_none() {
         call.caller.must_have(READ)?;
     }
@@ -49,10 +49,11 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
         read(&call, &work_id, token, Consistency::Linearizable, more).await?;
     let value_of = |wait: &WaitView<'_>| match sets.get(wait.name) {
         Some(set) if wait.status == WaitStatus::Signalled => to_raw_value(set).unwrap_or_default(),
+        _ if messages && !wait.is_sleep => wait_value(wait.topic.or(Some(wait.name)), wait.value),
         _ => wait_value(wait.topic, wait.value),
     };
     let steps = saved.steps().iter().filter(|step| is_wanted(&step.name));
-    let waits = saved.waits().filter(|wait| is_wanted(wait.name));
+    let waits = reached_waits(&saved).filter(|wait| is_wanted(wait.name));
     let errors = saved.errors().filter(|it| is_wanted(&it.error.name));
     let order = || saved.order().into_iter().filter(|(_, name)| is_wanted(name));
     let optional = || saved.optional().into_iter().filter(|(_, name)| is_wanted(name));
@@ -89,20 +90,33 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     Ok(Reply::ok(&body).at(rev).seen(Freshness::Linearizable))
 }
 
+/// The waits, without the signals of release 0.7 that count as unread messages.
+fn reached_waits(saved: &SavedView) -> impl Iterator<Item = WaitView<'_>> {
+    let unread: BTreeSet<_> = saved.unread_signals().map(|signal| &signal.name).collect();
+    saved.waits().filter(move |wait| !unread.contains(wait.name))
+}
+
+/// The topics that a receive takes, or the topic of its message. A wait without topics has its name.
+fn topics_of(wait: &WaitView<'_>) -> Vec<StepName> {
+    let topics: Vec<_> = wait.topics.iter().chain(wait.topic).cloned().collect();
+    let takes_message =
+        !wait.is_sleep && wait.children.is_none() && wait.status != WaitStatus::TimedOut;
+    if topics.is_empty() && takes_message { vec![wait.name.clone()] } else { topics }
+}
+
 /// What `GET /work/get/{work_id}` shows. `None` if the job has saved nothing.
-pub(super) fn summary(saved: &SavedView) -> Option<SavedSummary> {
+pub(super) fn summary(job: &JobId, saved: &SavedView) -> Option<SavedSummary> {
     let step = |it: &NamedValue| StepSummary {
         name: it.name.clone(),
         bytes: it.value.len(),
         saved_at_ms: it.at.0,
     };
-    let waits = saved.waits().map(|it| WaitSummary {
+    let waits = reached_waits(saved).map(|it| WaitSummary {
         name: it.name.clone(),
         status: it.status,
         sleep: it.is_sleep,
         until_ms: it.until.map(|at| at.0),
-        topics: it.topics.iter().chain(it.topic).cloned().collect(),
-        unread: it.status == WaitStatus::Signalled && !it.is_read && it.children.is_none(),
+        topics: topics_of(&it),
         children: it.children.map(Into::into),
     });
     let failed_steps = saved.errors().map(|it| FailedStep {
@@ -116,9 +130,16 @@ pub(super) fn summary(saved: &SavedView) -> Option<SavedSummary> {
         bytes: it.value.len(),
         sent_at_ms: it.at.0,
     });
+    let unread_signals = saved.unread_signals().map(|signal| UnreadMessage {
+        topic: signal.name.clone(),
+        bytes: signal.value.len(),
+        sent_at_ms: signal.at.0,
+    });
     (!saved.is_empty() || saved.dropped_messages > 0).then(|| SavedSummary {
+        started_steps: saved.started().cloned().collect(),
+        stopped: saved.stop.as_ref().map(|stop| present::path::stop_summary(job, stop)),
         failed_steps: failed_steps.collect(),
-        unread_messages: unread_messages.collect(),
+        unread_messages: unread_signals.chain(unread_messages).collect(),
         dropped_messages: Some(saved.dropped_messages).filter(|count| *count > 0),
         restarts: Some(saved.restarts()).filter(|count| *count > 0),
         steps: saved.steps().iter().map(step).collect(),
@@ -225,7 +246,11 @@ pub(super) async fn wait(mut call: Call) -> Result<Reply, Failure> {
         let message = saved.received(&name).map(|it| wait_value(Some(&it.topic), Some(&it.value)));
         // On a replica that lags, a signal with a receive's name hasn't become a message yet.
         let is_signal = || !is_receive || saved.waits().any(|it| *it.name == name && it.is_read);
-        message.or_else(|| named(saved.signals(), &name).filter(|_| is_signal()))
+        let signal = || {
+            let value = named(saved.signals(), &name).filter(|_| is_signal())?;
+            Some(wait_value(is_receive.then_some(&name), Some(value.get())))
+        };
+        message.or_else(signal)
     };
     let value = match status {
         WaitStatus::Signalled => stored_value(&call, &holding, Some(&name), find).await?,
@@ -250,7 +275,7 @@ pub(super) async fn restart(mut call: Call) -> Result<Reply, Failure> {
 }
 
 /// Returns a value that can be saved, or else fails the job.
-async fn within_limit(
+pub(super) async fn within_limit(
     call: &Call,
     holding: &LeaseRef,
     value: Box<RawValue>,
@@ -270,7 +295,16 @@ async fn submit(
     holding: &LeaseRef,
     command: Command,
 ) -> Result<(CommandReply, Rev), Failure> {
-    match accepted(call.submit_one(command).await?, SingleOrBatch::Alone, Some) {
+    accepted_or_fail_job(call, holding, call.submit_one(command).await?).await
+}
+
+/// Returns the reply to a lease holder's command. If the command exceeded a limit of saved values, fails the job.
+pub(super) async fn accepted_or_fail_job(
+    call: &Call,
+    holding: &LeaseRef,
+    outcome: Outcome,
+) -> Result<(CommandReply, Rev), Failure> {
+    match accepted(outcome, SingleOrBatch::Alone, Some) {
         Err(failure) if failure.error.code == Code::PayloadTooLarge => {
             fail_job(call, holding.clone(), *failure.error).await
         }
@@ -356,7 +390,7 @@ fn named(list: &[NamedValue], name: &StepName) -> Option<Box<RawValue>> {
     list.iter().find(|it| it.name == *name).map(|it| json(Some(&it.value)))
 }
 
-/// A signal's value, or a message with its topic.
+/// A message's value, with its topic if that is given.
 fn wait_value(topic: Option<&StepName>, value: Option<&str>) -> Box<RawValue> {
     let Some((topic, value)) = topic.zip(value) else { return json(value) };
     json(Some(&format!(r#"{{"topic":{},"value":{value}}}"#, Value::from(topic.as_str()))))

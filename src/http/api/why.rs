@@ -61,7 +61,7 @@ async fn respond(
         };
         (found, attempt, saved, state.clock())
     };
-    let ValueAtRevision { value: (found, attempt, saved, clock), rev } =
+    let ValueAtRevision { value: (found, mut attempt, saved, clock), rev } =
         handle.read(consistency, call.hold, looked).await?;
     let (queue, job, reasons) = match found {
         None => return Err(refused(unknown(), rev)),
@@ -78,6 +78,10 @@ async fn respond(
             let shortage = handle.shortage_for_claims();
             let mut reasons = why::reasons(&waits, error.as_deref(), &pollers, shortage, now);
             if let Some(saved) = saved {
+                if let Some(stop) = &saved.stop {
+                    reasons.insert(0, why::saved::stopped(&waits.job, stop));
+                    attempt = None;
+                }
                 reasons.extend(why::saved::reasons(&waits, &saved));
             }
             if let Some(attempt) = attempt {

@@ -42,8 +42,9 @@ pub(crate) fn allows_restricted_tokens(Route { method, path, .. }: &Route) -> bo
             "/work/saved/{work_id}",
             "/work/restart",
             "/work/send",
-            "/work/signal",
+            "/work/proceed",
             "/work/wait",
+            "/work/wake",
         ]
         .contains(path)
 }
@@ -53,7 +54,7 @@ fn is_about_single_jobs(command: &Command) -> bool {
     match command {
         Command::CancelLate(_)
         | Command::Send(_)
-        | Command::SignalWith { .. }
+        | Command::Signal(_)
         | Command::Cancel(_)
         | Command::Heartbeat(_)
         | Command::AddChildren(_)

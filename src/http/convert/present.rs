@@ -1,6 +1,7 @@
 //! Converts the queue's results to the types of the wire, with one function for each type.
 
 mod lost;
+pub(crate) mod path;
 pub(crate) mod views;
 pub(crate) mod why;
 
@@ -89,6 +90,7 @@ fn granted(grant: Grant) -> GrantedWork {
         tags: grant.tags.to_map(),
         share: grant.share.0,
         run_max_ms: grant.run_max_ms.0,
+        has_saved: !grant.is_blank.0,
         dependencies: None,
     }
 }

@@ -280,7 +280,7 @@ mod tests {
         for path in ["/work/complete", "/work/save", "/work/wait", "/work/restart"] {
             assert_eq!(take(path), Ok(()));
         }
-        assert!(take("/work/signal").is_err() && take("/work/send").is_err());
+        assert!(take("/work/wake").is_err() && take("/work/send").is_err());
         tokio::time::advance(Duration::from_secs(10)).await;
         assert_eq!((0..100).filter(|_| take("/work/add").is_ok()).count(), 11);
     }

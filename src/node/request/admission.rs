@@ -127,6 +127,7 @@ impl PriorityLane {
             | Command::Wait(_)
             | Command::WaitWith(_)
             | Command::MarkAttempt(..)
+            | Command::Proceed(_)
             | Command::WorkerDown(_)
             | Command::Switch(_)
             | Command::TakeOver(_)

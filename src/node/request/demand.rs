@@ -52,6 +52,7 @@ pub(super) fn refused_from(command: &Command) -> Pressure {
         | Command::Send(_)
         | Command::Restart(_)
         | Command::MarkAttempt(..)
+        | Command::Proceed(_)
         | Command::AddChildren(_)
         | Command::EvictRows(_)
         | Command::MakeRoom(_) => Pressure::Full,
@@ -219,6 +220,7 @@ fn extra_cost(command: &Command) -> ExtraCommandCost<'_> {
         | Command::Send(_)
         | Command::Restart(_)
         | Command::MarkAttempt(..)
+        | Command::Proceed(_)
         | Command::Announce(_)
         | Command::EvictRows(_)
         | Command::MakeRoom(_) => ExtraCommandCost::None,
@@ -365,6 +367,7 @@ mod tests {
             | Command::Send(_)
             | Command::Restart(_)
             | Command::MarkAttempt(..)
+            | Command::Proceed(_)
             | Command::AddChildren(_)
             | Command::EvictRows(_)
             | Command::MakeRoom(_) => Pressure::Full,

@@ -255,6 +255,11 @@ fn steps(command: &Command) -> usize {
         | Command::Send(_) => STEPS_TO_SAVE,
         Command::Restart(_) => STEPS_TO_FORGET,
         Command::MarkAttempt(_, AttemptMark::Forget(names)) => STEPS_TO_SAVE + names.len() / 10,
+        Command::Proceed(proceed) => {
+            let changed = proceed.report.as_ref().map(|report| report.changed.len());
+            // Each changed name is compared with all saved ones.
+            changed.map_or(STEPS_TO_SAVE, |count| STEPS_TO_FORGET + count * STEPS_TO_SAVE)
+        }
         Command::Within(within) => steps(&within.command),
         Command::Fire(fire) => fire.times.len().max(1),
         Command::MakeRoom(room) => usize::try_from(room.most).unwrap_or(usize::MAX),

@@ -9,9 +9,10 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::{
     Add, AddChildren, AddToExistingQueue, AddUnique, AddWithConditions, Announcement, AttemptMark,
     Cancel, CancelByToken, Change, Command, CommandReply, Complete, CompleteUnique,
-    CompleteWithConditions, Fail, Heartbeat, JobId, LeaseRef, NewJob, PauseShare, QueueName,
-    QueuePattern, Rejection, Release, ReleaseWithDetails, Restart, Save, SendMessage, SetLease,
-    Signal, State, Wait, WorkerId, WorkflowWait, model::chain, state::FoundJobOrTombstone,
+    CompleteWithConditions, Fail, Heartbeat, JobId, LeaseRef, NewJob, PauseShare, Proceed,
+    QueueName, QueuePattern, Rejection, Release, ReleaseWithDetails, Restart, Save, SendMessage,
+    SetLease, Signal, State, Wait, WorkerId, WorkflowWait, model::chain,
+    state::FoundJobOrTombstone,
 };
 
 /// The queues that a token is limited to.
@@ -161,6 +162,7 @@ fn about_single_jobs<'de, D: Deserializer<'de>>(source: D) -> Result<Command, D:
         Announce(Announcement),
         AddChildren(Box<AddChildren>),
         EvictRows(ForbiddenCommand),
+        Proceed(Box<Proceed>),
     }
 
     Ok(match RestrictedCommandDef::deserialize(source)? {
@@ -192,5 +194,6 @@ fn about_single_jobs<'de, D: Deserializer<'de>>(source: D) -> Result<Command, D:
         RestrictedCommandDef::MarkAttempt(holding, mark) => Command::MarkAttempt(holding, mark),
         RestrictedCommandDef::Announce(it) => Command::Announce(it),
         RestrictedCommandDef::AddChildren(it) => Command::AddChildren(it),
+        RestrictedCommandDef::Proceed(it) => Command::Proceed(it),
     })
 }

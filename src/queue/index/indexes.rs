@@ -7,7 +7,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::{
     Claim, JobId, JobNumber, JobState, QueueName, QueueRecord, RequestId, RetainedResult, Schedule,
-    ScheduleName, State, Token, TokenName, TokenRecord, WallMs, WorkerId,
+    ScheduleName, State, Stop, Token, TokenName, TokenRecord, WallMs, WorkerId,
     index::{
         by_number::JobMap,
         children::ChildIndex,
@@ -131,6 +131,7 @@ impl Indexes {
         indexes.size += state.lost_dependencies.keys().map(lost_dependency).sum();
         indexes.size += state.schedules.values().map(Schedule::weigh).sum();
         indexes.size += state.access.tokens().map(TokenRecord::weigh).sum();
+        indexes.size += state.stops.values().map(Stop::weigh).sum();
         for (parent, family) in &state.families {
             indexes.children.enter(*parent, family);
             indexes.size += family.weigh();

@@ -86,6 +86,7 @@ impl State {
         if self.version < Version::SEVENTH {
             return self.move_without_mark(number, target, changes);
         }
+        self.clear_stop(number);
         let job = self.job_numbered(number);
         // A job can't move back to the queue that it is in.
         let source = job

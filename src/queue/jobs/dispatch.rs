@@ -2,8 +2,8 @@
 
 use crate::{
     CLAIM_BYTES_MAX, CLAIM_MAX, Capacity, Change, Claim, ClaimedJob, ClockMs, CommandReply, Grant,
-    GrantShare, GrantTimeLimit, JobNumber, QueueName, QueueRecord, Rejection, State, Tags, Token,
-    Version,
+    GrantIsBlank, GrantShare, GrantTimeLimit, JobNumber, QueueName, QueueRecord, Rejection, State,
+    Tags, Token, Version,
     index::{indexes::Indexes, ready::ClaimSearch},
     model::{
         chain,
@@ -157,7 +157,7 @@ impl State {
                 is_running: false,
                 session: claim.session,
             });
-            grant = job.lease().map(|lease| grant_of(job, lease, clock));
+            grant = job.lease().map(|lease| grant_of(job, lease, clock, version));
         });
         if let Some(forgotten) = forgotten {
             self.indexes.forget(number, &forgotten);
@@ -279,7 +279,7 @@ impl Job {
 }
 
 /// Returns a lease as the worker sees it at this cluster clock.
-pub(crate) fn grant_of(job: &Job, lease: &Lease, clock: ClockMs) -> Grant {
+pub(crate) fn grant_of(job: &Job, lease: &Lease, clock: ClockMs, version: Version) -> Grant {
     Grant {
         job: job.id.clone(),
         queue: job.attributes.queue.clone(),
@@ -296,5 +296,6 @@ pub(crate) fn grant_of(job: &Job, lease: &Lease, clock: ClockMs) -> Grant {
         tags: job.tags().cloned().unwrap_or_default(),
         share: GrantShare::default(),
         run_max_ms: GrantTimeLimit::default(),
+        is_blank: GrantIsBlank(version >= Version::TENTH && job.saved().is_none()),
     }
 }

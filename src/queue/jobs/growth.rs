@@ -2,7 +2,7 @@
 
 use crate::{
     Command, Job, JobId, JobState, LeaseRef, SHORT_SIGNAL_BYTES, Save, SaveTarget, SavedState,
-    Signal, State, Wait, WaitStatus, WorkflowWait,
+    Signal, State, Version, Wait, WaitStatus, WorkflowWait,
     jobs::mailbox::signal_key,
     model::{chain, children::ChildSet},
     state::FoundJobOrTombstone,
@@ -94,7 +94,7 @@ impl State {
                 if job.workflow().keys.contains(&chain::hash_of(&message.key)) {
                     Growth::None
                 } else {
-                    input_growth(&job, job.workflow().awaits(&message.topic))
+                    input_growth(&job, self.awaits_message(&job, &message.topic))
                 }
             }
             Command::Restart(it) => exchange(&it.holding, it.value.len(), deleted_by_restart)?,
@@ -111,7 +111,19 @@ impl State {
         let deadline = known.and_then(|it| it.deadline).unwrap_or(now.after(wait.timeout_ms));
         // A workflow polls for as long as a shortage keeps it in its slot, which must not use the log's last space.
         let is_free = |released: bool| if wait.keeps_lease { workflow.is_none() } else { released };
-        if workflow.is_some_and(|call| mailbox.next_message(call, deadline).is_some())
+        let has_value = job.saved().is_some_and(|saved| match workflow {
+            Some(call) if !call.topics.is_empty() => {
+                mailbox.next_message(call, deadline).is_some()
+                    || self.version >= Version::TENTH
+                        && saved.signal_of_topics(&call.topics).is_some()
+            }
+            _ => {
+                self.version >= Version::TENTH
+                    && !wait.is_sleep
+                    && saved.message_named(&wait.name, deadline).is_some()
+            }
+        });
+        if has_value
             || !wait.keeps_lease && self.set_named(job.number, &wait.name).is_some()
             || known.is_some_and(|it| {
                 is_free(it.released.is_some()) || it.status(now) != WaitStatus::Waiting

@@ -137,7 +137,7 @@ impl State {
     fn claimed_now(&self, job: &Job, token: Token) -> ClaimedJob {
         match job.lease_under(token) {
             Some(lease) => {
-                let mut grant = dispatch::grant_of(job, lease, self.clock);
+                let mut grant = dispatch::grant_of(job, lease, self.clock, self.version);
                 self.complete_grant(&mut grant, job);
                 // A workflow's outcome may have reset the count since.
                 grant.attempt = job.attempts.last().map_or(grant.attempt, |it| it.number);

@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use crate::{
-    CallEffect, Change, ClockMs, CommandReply, MESSAGE_BYTES_MAX, MESSAGE_KEYS_KEPT, MESSAGES_MAX,
-    Message, Rejection, SavedRefusal, SavedState, SendMessage, State, StepName, WorkflowState,
-    WorkflowWait,
+    CallEffect, Change, ClockMs, CommandReply, Job, MESSAGE_BYTES_MAX, MESSAGE_KEYS_KEPT,
+    MESSAGES_MAX, Message, Rejection, SavedRefusal, SavedState, SendMessage, State, StepName,
+    WorkflowState, WorkflowWait,
     model::{chain, saved::push, workflow::Receive},
 };
 
@@ -32,15 +32,17 @@ impl State {
             return Err(job.refusal(SavedRefusal::MailboxClosed));
         }
         // Otherwise messages of other topics could keep the job waiting for ever.
-        let is_awaited = mailbox.awaits(&topic);
+        let is_awaited = self.awaits_message(&job, &topic);
         if !mailbox.has_space(&value, is_awaited) {
             return Err(job.refusal(SavedRefusal::MailboxFull));
         }
         if self.is_short && !is_awaited && !mailbox.messages.is_empty() {
             return Err(job.refusal(SavedRefusal::Shortage));
         }
-        let wakes =
-            job.current_wait().is_some_and(|it| mailbox.topics_of(&it.name).contains(&topic));
+        let wakes = job.current_wait().is_some_and(|wait| {
+            mailbox.topics_of(&wait.name).contains(&topic)
+                || wait.name == topic && self.awaits_by_name(&job, &topic)
+        });
         let number = job.number;
         drop(job);
         self.deliver(number, wakes, changes, |saved| {
@@ -52,11 +54,18 @@ impl State {
         });
         Ok(CommandReply::Signalled(CallEffect::First))
     }
+
+    /// Whether the job waits for a message of this topic, and has none to read.
+    pub(super) fn awaits_message(&self, job: &Job, topic: &StepName) -> bool {
+        let mailbox = job.workflow();
+        let has_message = || mailbox.messages.iter().any(|message| message.topic == *topic);
+        mailbox.awaits(topic) || self.awaits_by_name(job, topic) && !has_message()
+    }
 }
 
 impl WorkflowState {
-    /// Whether the job waits for a message of this topic, and has none to read.
-    pub(crate) fn awaits(&self, topic: &StepName) -> bool {
+    /// Whether a receive waits for a message of this topic, and has none to read.
+    fn awaits(&self, topic: &StepName) -> bool {
         let topics = self.awaited_topics();
         topics.contains(topic) && !self.messages.iter().any(|it| topics.contains(&it.topic))
     }

@@ -38,6 +38,9 @@ struct RetriedDependencies {
 impl State {
     /// The dry run of a retry: checks whether it would put this job back now.
     pub fn can_retry(&self, id: &JobId, dependencies: Dependencies) -> Result<(), Rejection> {
+        if self.stopped_job(id).is_some() {
+            return Ok(());
+        }
         self.check_retry(id, dependencies).map(|_| ())
     }
 
@@ -47,8 +50,12 @@ impl State {
         dependencies: Dependencies,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        let number = self.check_retry(id, dependencies)?;
-        self.put_back(number, dependencies, changes);
+        if let Some(number) = self.stopped_job(id) {
+            self.wake_stopped(number, changes);
+        } else {
+            let number = self.check_retry(id, dependencies)?;
+            self.put_back(number, dependencies, changes);
+        }
         Ok(CommandReply::Retried { once: CallEffect::First, jobs: vec![id.clone()] })
     }
 

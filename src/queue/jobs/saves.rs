@@ -197,10 +197,23 @@ impl State {
         self.edit_sets(number, |set| set.unhandled_in = None);
         self.put_or_move_back(id, number, dependencies, changes)?;
         if self.job_numbered(number).saved().is_some() {
+            // Unread signals count as messages, which stay.
+            let keeps_signals = self.version >= Version::TENTH;
             let mut waits = BTreeSet::new();
             self.edit_saved(number, |saved| {
                 saved.steps.retain(|step| step.sequence < first);
-                saved.waits.retain(|wait| wait.sequence < first);
+                let unread_signals: BTreeSet<_> = if keeps_signals {
+                    saved.unread_signals().map(|signal| signal.name.clone()).collect()
+                } else {
+                    BTreeSet::new()
+                };
+                saved.waits.retain_mut(|wait| {
+                    let is_discarded = wait.sequence >= first;
+                    if is_discarded {
+                        (wait.deadline, wait.released) = (None, None);
+                    }
+                    !is_discarded || unread_signals.contains(&wait.name)
+                });
                 saved
                     .checkpoint
                     .take_if(|it| it.sequence >= first && it.sequence != RESTART_SEQUENCE);

@@ -76,10 +76,31 @@ impl State {
         let fixed = known.as_ref().and_then(|known| known.deadline);
         let deadline = fixed.unwrap_or(now.after(timeout_ms.min(WAIT_TIMEOUT_MS_MAX)));
         let is_new = known.is_none() || fixed.is_none() && self.version >= Version::EIGHTH;
-        let message = receive.and_then(|call| job.saved()?.next_value(call, deadline));
-        self.check_saved_limits(job, is_new, message.unwrap_or_default(), 0)?;
+        let takes_signals = self.version >= Version::TENTH;
+        let value = receive.and_then(|call| {
+            let saved = job.saved()?;
+            let signal = saved.signal_of_topics(&call.topics).filter(|_| takes_signals);
+            signal.map(|signal| &*signal.value).or_else(|| saved.next_value(call, deadline))
+        });
+        self.check_saved_limits(job, is_new, value.unwrap_or_default(), 0)?;
+
+        let is_by_name = takes_signals && receive.is_none() && set.is_none() && !is_sleep;
+        let mut named_message = None;
+        if is_by_name && known.as_ref().is_none_or(|known| known.signal.is_none()) {
+            named_message = job.saved().and_then(|saved| saved.message_named(name, deadline));
+        }
+        if let Some(position) = named_message {
+            self.check_signal_limits(job, false, &job.workflow().messages[position].value)?;
+        }
+
         let mut status = WaitStatus::Waiting;
         self.edit_saved(number, |saved| {
+            if let Some(call) = receive.filter(|_| takes_signals) {
+                saved.offer_signal(name, &call.topics);
+            }
+            if let Some(position) = named_message {
+                saved.take_as_signal(position);
+            }
             let position = saved.enter_wait(name);
             if let Some(call) = receive {
                 saved.convert_signal(name);
@@ -111,6 +132,7 @@ impl State {
                 changes,
             )?;
             self.restart_age(number);
+            self.clear_stop(number);
         } else {
             self.rev.0 += 1;
         }

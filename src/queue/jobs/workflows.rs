@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use crate::{
     AttemptMark, CallEffect, Change, Checkpoint, ClockMs, CommandReply, Job, JobNumber, JobState,
     LeaseRef, Rejection, Release, ReleaseWithDetails, Restart, SAVED_VALUE_BYTES_MAX, SavedRefusal,
-    State, StepError, StepFailure, StepName, Token, WorkflowState,
+    State, StepError, StepFailure, StepName, Token, Version, WorkflowState,
     jobs::{
         idempotency::{LeaseHolderCall, NewOrRepeatedCall},
         mailbox::signal_key,
@@ -108,6 +108,7 @@ impl State {
             saved.free_attempts = 0;
         }
         self.extend_age(number);
+        self.clear_stop(number);
     }
 
     /// Whether a step's backoff lasted into the current attempt. The release for a short backoff may arrive after its end.
@@ -149,9 +150,13 @@ impl State {
 
     /// Lets a retry after this attempt forget the outcomes of these failed steps and child sets, and of no others.
     pub(super) fn mark_unhandled(&mut self, number: JobNumber, token: Token, names: &[StepName]) {
+        let keeps_starts = self.version >= Version::TENTH;
         let mut names: BTreeSet<_> = names.iter().collect();
         let workflow = self.job_mut(number).saved_mut().and_then(|saved| saved.workflow.as_mut());
         for error in workflow.into_iter().flat_map(|it| &mut Arc::make_mut(it).errors) {
+            if keeps_starts && error.attempt == 0 {
+                continue;
+            }
             error.unhandled_in = (error.attempt > 0 && names.remove(&error.name)).then_some(token);
         }
         self.edit_sets(number, |set| {

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     AddChildren, AttemptMark, AuditRecord, Capacity, Conditions, CreateToken, Dependencies,
     GroupName, JobId, JobNumber, JobState, MissedRunPolicy, NAME_DEFAULT, OnDuplicate,
-    OverlapPolicy, PRIORITY_DEFAULT, Payload, QueueName, Recurrence, RequestId, Restart,
+    OverlapPolicy, PRIORITY_DEFAULT, Payload, Proceed, QueueName, Recurrence, RequestId, Restart,
     RestrictedCommand, Save, ScheduleName, SecretHash, SendMessage, SetId, SetNotes, SetPlacement,
     SetRetryPolicy, SetShareLimits, ShareName, Signal, Stamp, StepName, Token, TokenName, Version,
     Wait, WallMs, WorkType, WorkerId, WorkflowWait,
@@ -89,7 +89,7 @@ pub enum Command {
     Save(Box<Save>),
     /// The worker asks for a signal, or has the job sleep.
     Wait(Box<Wait>),
-    /// Sends a signal to a job.
+    /// Sends a signal to a job. Since release 0.8, nodes propose it only to end a sleep.
     Signal(Box<Signal>),
     /// Like [`Command::Signal`], and a repeat may spell its value differently.
     SignalWith {
@@ -112,6 +112,8 @@ pub enum Command {
     AddChildren(Box<AddChildren>),
     /// Removes the completed rows of a child set. The leader proposes it in a shortage.
     EvictRows(SetId),
+    /// The worker asks whether its workflow may start a step, wait or end.
+    Proceed(Box<Proceed>),
 }
 
 /// How much a shortage of memory removes from the state.

@@ -86,6 +86,7 @@ impl Command {
             Self::Save(it) => Some(&it.holding),
             Self::Wait(it) => Some(&it.holding),
             Self::WaitWith(it) => Some(&it.wait.holding),
+            Self::Proceed(it) => Some(&it.holding),
             Self::Restart(it) => Some(&it.holding),
             Self::Fail(it) => Some(&it.holding),
             Self::Release(it) => Some(&it.holding),

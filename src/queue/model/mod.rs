@@ -12,6 +12,7 @@ pub(crate) mod job;
 pub(crate) mod lease;
 pub(crate) mod limits;
 pub(crate) mod outcome;
+pub(crate) mod path;
 pub(crate) mod payload;
 pub(crate) mod saved;
 #[cfg(feature = "schemas")]

@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::{
     ClockMs, JobId, JobNumber, Payload, QueueName, Rev, SavedRefusal, ScheduleName, ShareName,
-    Tags, Token, TokenName, WaitStatus, WallMs, WorkType, WorkerId,
+    Tags, Token, TokenName, Verdict, WaitStatus, WallMs, WorkType, WorkerId,
 };
 
 /// The state of a job.
@@ -221,6 +221,8 @@ pub enum CommandReply {
         /// The set's digest.
         digest: Option<Arc<str>>,
     },
+    /// The reply to [`crate::Command::Proceed`].
+    Proceeded(Verdict),
 }
 
 /// Whether this call or an earlier one had the effect.
@@ -265,19 +267,22 @@ pub enum ClaimedJob {
     },
 }
 
-/// A [`ClaimedJob`] as servers send it to each other. Log version 7 added the third variant, and version 8 the fourth.
+/// A [`ClaimedJob`] as servers send it to each other. Log version 7 added the third variant, version 8 the fourth, and
+/// version 10 the fifth.
 #[derive(Serialize, Deserialize)]
 enum SentJob<G> {
     Granted(G),
     Lost { job: JobId, token: Token, state: JobState },
     GrantedWithShare(G, ShareName),
     GrantedWithLimit(G, Option<ShareName>, u64),
+    GrantedBlank(G, Option<ShareName>, Option<u64>),
 }
 
 impl Serialize for ClaimedJob {
     fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
         let sent = match self {
             Self::Granted(grant) => match (grant.share.0.clone(), grant.run_max_ms.0) {
+                (share, ms) if grant.is_blank.0 => SentJob::GrantedBlank(grant, share, ms),
                 (None, None) => SentJob::Granted(grant),
                 (Some(share), None) => SentJob::GrantedWithShare(grant, share),
                 (share, Some(ms)) => SentJob::GrantedWithLimit(grant, share, ms),
@@ -302,6 +307,12 @@ impl<'de> Deserialize<'de> for ClaimedJob {
                 let (share, run_max_ms) = (GrantShare(share), GrantTimeLimit(Some(ms)));
                 Self::Granted(Grant { share, run_max_ms, ..grant })
             }
+            SentJob::GrantedBlank(grant, share, ms) => Self::Granted(Grant {
+                share: GrantShare(share),
+                run_max_ms: GrantTimeLimit(ms),
+                is_blank: GrantIsBlank(true),
+                ..grant
+            }),
         })
     }
 }
@@ -319,6 +330,14 @@ impl Hash for GrantShare {
 pub struct GrantTimeLimit(pub Option<u64>);
 
 impl Hash for GrantTimeLimit {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
+}
+
+/// Whether a granted job is known to have saved nothing. It hashes to nothing, like [`GrantShare`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct GrantIsBlank(pub bool);
+
+impl Hash for GrantIsBlank {
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
@@ -357,6 +376,9 @@ pub struct Grant {
     /// The attempt's time limit, since log version 8.
     #[serde(skip)]
     pub run_max_ms: GrantTimeLimit,
+    /// Whether the job has saved nothing, since log version 10.
+    #[serde(skip)]
+    pub is_blank: GrantIsBlank,
 }
 
 /// The result of a heartbeat for one lease.

@@ -77,7 +77,7 @@ pub struct Signal {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum WaitStatus {
-    /// Neither the signal nor the deadline has come.
+    /// The wait isn't over.
     Waiting,
     /// The signal came first.
     Signalled,
@@ -216,6 +216,11 @@ impl SavedState {
 
     pub(crate) fn wait(&self, name: &StepName) -> Option<&WaitRecord> {
         self.waits.iter().find(|wait| wait.name == *name)
+    }
+
+    /// Whether the job need no longer call what it saved at this place in the order.
+    pub(crate) fn is_optional(&self, sequence: u64) -> bool {
+        self.optional.0 < sequence && sequence <= self.optional.1
     }
 
     pub(crate) fn next_sequence(&mut self) -> u64 {

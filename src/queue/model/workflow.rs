@@ -102,7 +102,7 @@ pub(crate) struct WorkflowBytes {
     pub(crate) names: usize,
 }
 
-/// The last error of a step.
+/// The last error of a step, or the record of its start.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepError {
     /// The step.
@@ -111,13 +111,14 @@ pub struct StepError {
     pub kind: Arc<str>,
     /// The error's message.
     pub message: Arc<str>,
-    /// The number of the step's attempt, from 1. After a retry of the job, 0 only records that the step has started.
+    /// The number of the step's attempt, from 1. 0 only records that the step has started.
     pub attempt: u32,
     /// When the error was saved.
     pub at: WallMs,
     /// `None` if the error is final.
     pub(crate) retry_at: Option<ClockMs>,
-    /// A retry forgets the error if this attempt was the job's last ([`AttemptMark::Forget`]).
+    /// A retry forgets the error if this attempt was the job's last ([`AttemptMark::Forget`]). For the record of a start, see
+    /// [`StepError::started_in`].
     pub(crate) unhandled_in: Option<Token>,
     pub(crate) sequence: u64,
 }
@@ -146,6 +147,25 @@ pub(crate) struct Receive {
 }
 
 impl StepError {
+    /// The record of a step that the attempt with this token starts.
+    pub(crate) fn start(name: StepName, token: Token, at: WallMs, sequence: u64) -> Self {
+        Self {
+            name,
+            kind: Arc::default(),
+            message: Arc::default(),
+            attempt: 0,
+            at,
+            retry_at: Some(ClockMs::default()),
+            unhandled_in: Some(token),
+            sequence,
+        }
+    }
+
+    /// The attempt of the job that has started the step and saved no outcome. A retry of the job forgets it.
+    pub(crate) fn started_in(&self) -> Option<Token> {
+        self.unhandled_in.filter(|_| self.attempt == 0)
+    }
+
     pub(crate) fn retry_in_ms(&self, now: ClockMs) -> Option<u64> {
         self.retry_at.map(|at| at.0.saturating_sub(now.0))
     }
@@ -163,14 +183,20 @@ impl WorkflowBytes {
 }
 
 impl WorkflowState {
-    /// Forgets the errors that don't outlast a retry. A step between its attempts is still on the job's path, so its name stays.
+    /// Forgets the errors that don't outlast a retry. Their steps may have had effects, so the names stay on the job's path. Version
+    /// 9 keeps only those of steps between their attempts.
     pub(crate) fn forget_errors(&mut self, last: Option<Token>, version: Version) {
         self.errors.retain_mut(|error| {
-            let stays_started = error.retry_at.is_some() && version >= Version::NINTH;
-            if stays_started {
-                (error.attempt, error.retry_at) = (0, Some(ClockMs::default()));
+            if error.outlasts_retry(last) {
+                return true;
             }
-            stays_started || error.outlasts_retry(last)
+            let is_between_attempts = error.retry_at.is_some();
+            (error.attempt, error.retry_at) = (0, Some(ClockMs::default()));
+            if version >= Version::TENTH {
+                error.unhandled_in = None;
+                return true;
+            }
+            is_between_attempts && version >= Version::NINTH
         });
     }
 

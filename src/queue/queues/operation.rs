@@ -258,6 +258,7 @@ impl CommandReply {
             | Self::ChildrenAdded { once, .. }
             | Self::OnSchedule { once, .. } => *once = CallEffect::Duplicate,
             Self::Added(_)
+            | Self::Proceeded(_)
             | Self::Claimed(_)
             | Self::Heartbeat { .. }
             | Self::RoomMade(_)

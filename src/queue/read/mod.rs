@@ -1,6 +1,7 @@
 //! Read-only queries of the state: views, filters, groups of errors, why a job waits, and the state's size.
 
 pub(crate) mod children;
+pub(crate) mod compensations;
 mod demand;
 pub(crate) mod errors;
 mod escapes;

@@ -5,12 +5,11 @@ use std::{
     sync::Arc,
 };
 
-use serde::{Deserialize, Serialize};
-
 use crate::{
     Checkpoint, ChildCounts, ClockMs, Family, JobId, JobState, LeaseRef, Message, NamedValue,
-    QueueName, Rejection, SavedState, State, StepError, StepName, Token, WAIT_TIMEOUT_MS_MAX,
-    WaitStatus, WallMs, WorkflowState, model::workflow::NO_WORKFLOW, state::FoundJobOrTombstone,
+    OutcomeKind, QueueName, Rejection, SavedState, State, StepError, StepName, Stop, Token,
+    WAIT_TIMEOUT_MS_MAX, WaitStatus, WallMs, WorkflowState, model::workflow::NO_WORKFLOW,
+    state::FoundJobOrTombstone,
 };
 
 /// What a job has saved, at one moment. Taking it costs O(1).
@@ -28,6 +27,8 @@ pub struct SavedView {
     pub step_attempts: u32,
     /// The number of messages that were deleted unread, usually because the job completed.
     pub dropped_messages: u64,
+    /// What the job has missed, if it is stopped.
+    pub stop: Option<Stop>,
     saved: Option<Arc<SavedState>>,
     /// Also for a completed job, which keeps the names of its waits.
     history: Option<Arc<SavedState>>,
@@ -70,14 +71,15 @@ pub struct StepErrorView<'a> {
     pub reruns: bool,
 }
 
-/// What an outcome belongs to. Each kind has its own names.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum OutcomeKind {
-    /// A step.
-    Step,
-    /// A sleep, a wait for a signal, or a receive.
-    Wait,
+/// A workflow that has left its path.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StoppedJob {
+    /// The job's id.
+    pub job: JobId,
+    /// The job's queue.
+    pub queue: QueueName,
+    /// What its last run missed.
+    pub stop: Stop,
 }
 
 impl SavedView {
@@ -94,6 +96,16 @@ impl SavedView {
     /// The values of the signals, oldest first.
     pub fn signals(&self) -> &[NamedValue] {
         self.saved.as_ref().map_or(&[], |saved| &saved.signals)
+    }
+
+    /// The signals that no wait has read, oldest first. A receive takes them like messages.
+    pub fn unread_signals(&self) -> impl Iterator<Item = &NamedValue> {
+        self.saved.iter().flat_map(|saved| saved.unread_signals())
+    }
+
+    /// Whether the job has reached a sleep with this name, even if it has completed since.
+    pub fn has_sleep(&self, name: &StepName) -> bool {
+        self.history.as_ref().and_then(|saved| saved.wait(name)).is_some_and(|wait| wait.is_sleep)
     }
 
     /// The last checkpoint.
@@ -151,7 +163,7 @@ impl SavedView {
         })
     }
 
-    /// The steps that were between their attempts when the job was retried, and haven't ended an attempt since.
+    /// The steps that have started and have no outcome: they run now, were interrupted, or a retry has forgotten their errors.
     pub fn started(&self) -> impl Iterator<Item = &StepName> {
         self.workflow().errors.iter().filter(|it| it.attempt == 0).map(|it| &it.name)
     }
@@ -172,7 +184,7 @@ impl SavedView {
     /// The steps and waits that the job need not call: early signals, and what followed a failure that an operator has retried.
     pub fn optional(&self) -> Vec<(OutcomeKind, &StepName)> {
         let Some(saved) = &self.saved else { return Vec::new() };
-        let follows = |sequence| saved.optional.0 < sequence && sequence <= saved.optional.1;
+        let follows = |sequence| saved.is_optional(sequence);
         let signals: BTreeSet<_> = self.signals().iter().map(|it| &it.name).collect();
         let values = saved.steps.iter().map(|it| (it.sequence, &it.name));
         let errors = saved.workflow().errors.iter().map(|it| (it.sequence, &it.name));
@@ -245,9 +257,25 @@ impl State {
             family: job.and_then(|job| self.families.get(&job.number).cloned()),
             step_attempts: job.map_or(0, |job| self.step_attempts(job)),
             dropped_messages: job.map_or(0, |job| job.workflow().dropped_messages),
+            stop: job
+                .filter(|job| !job.state().is_terminal())
+                .and_then(|job| self.stops.get(&job.number).cloned()),
             last_token: job.and_then(|job| job.last_token()),
             now: (self.promised_clock(), self.wall),
         })
+    }
+
+    /// The number of stopped workflows, and the oldest `limit` of them.
+    pub fn stopped_jobs(&self, limit: usize) -> (usize, Vec<StoppedJob>) {
+        let oldest = self.stops.iter().take(limit).map(|(number, stop)| {
+            let job = self.job_numbered(*number);
+            StoppedJob {
+                job: job.id.clone(),
+                queue: job.attributes.queue.clone(),
+                stop: stop.clone(),
+            }
+        });
+        (self.stops.len(), oldest.collect())
     }
 
     /// Checks that this token holds its job.

@@ -18,8 +18,8 @@ use crate::{
     AddedJob, ChildCounts, ChildRow, Claim, CommandReply, ConditionState, Edit, EditedField,
     Family, GroupName, Job, JobId, KEY_BYTES_MAX, MergedAdd, MergedId, Need, Needs, Notes,
     OperationRecord, QueueName, QueueRecord, Recurrence, RetainedResult, RetentionRecord,
-    RetryPolicy, SavedState, Schedule, ShareName, State, TokenRecord, Version, WorkerRecord,
-    WorkflowState,
+    RetryPolicy, SavedState, Schedule, ShareName, State, StepName, Stop, TokenRecord, Version,
+    WorkerRecord, WorkflowState,
     index::{indexes::Indexes, ready::ShareKey},
     jobs::shortage::SHORT_ERROR_BYTES,
     model::{
@@ -95,6 +95,7 @@ const RETENTION: StateFootprint = size(0, 300);
 const REMAINS: StateFootprint = size(170, 41);
 /// With its entries in the indexes of sweeps and of open sets.
 const FAMILY: StateFootprint = size(230, 41);
+const STOP: StateFootprint = size(150, 57);
 const CHILD_SET: StateFootprint = size(198, 108);
 const CHILD_ROW: StateFootprint = size(240, 68);
 const LOST_DEPENDENCY: StateFootprint = size(80, 24);
@@ -369,6 +370,13 @@ impl EstimateFootprint for WorkflowState {
             + MESSAGE_KEY * self.keys.len()
             + LISTED * self.awaited_topics().len()
             + text(self.bytes.total())
+    }
+}
+
+impl EstimateFootprint for Stop {
+    fn weigh(&self) -> StateFootprint {
+        let names = self.call.iter().chain([&self.missed]);
+        STOP + texts(names.map(StepName::as_str))
     }
 }
 

@@ -44,8 +44,12 @@ pub struct ScriptJob<'a> {
 impl ScriptJob<'_> {
     /// Reads what is saved under a name, or everything. Fails if the token is stale.
     pub async fn saved(&self, name: Option<&StepName>) -> Result<SavedResponse, ClientError> {
-        let query =
-            SavedQuery { token: Some(self.token), name: name.cloned(), workflow: self.is_workflow };
+        let query = SavedQuery {
+            token: Some(self.token),
+            name: name.cloned(),
+            workflow: self.is_workflow,
+            messages: true,
+        };
         self.retrying(|| self.client.saved(&self.id, &query)).await
     }
 

@@ -279,6 +279,7 @@ mod tests {
             lease_expires_in_ms: lease_ms,
             added_at_ms: 1,
             tags: BTreeMap::new(),
+            has_saved: false,
             dependencies: None,
         }
     }

@@ -33,6 +33,7 @@ fn grant() -> Grant {
     Grant {
         share: queue::GrantShare::default(),
         run_max_ms: queue::GrantTimeLimit::default(),
+        is_blank: queue::GrantIsBlank::default(),
         job: id("j"),
         queue: queue("q"),
         work_type: work_type("t"),

@@ -17,6 +17,7 @@ mod queue_settings;
 mod replicas;
 mod retention;
 mod start_times;
+mod stopped;
 pub(super) mod text;
 mod tokens;
 mod voters;

@@ -16,13 +16,17 @@ use crate::{
         routing::LeaderChange,
         state::{ArchiveStatus, MissingTask, QueueActivity, QueueAttemptFailureStreak},
     },
-    queue::{DeadLettersView, JobId, PinnedJobs, QueueName, ScheduleName, State, WallMs},
+    queue::{
+        DeadLettersView, JobId, PinnedJobs, QueueName, ScheduleName, State, StoppedJob, WallMs,
+    },
 };
 
 /// A schedule that is later than this is reported, ms. A new leader catches up sooner.
 const LATE_MS: u64 = 60_000;
 /// How many late schedules are examined.
 const LATE_MAX: usize = 100;
+/// How many stopped workflows are examined.
+const STOPPED_MAX: usize = 1000;
 /// How many jobs with a damaged payload are named.
 const UNREPAIRED_NAMED: usize = 5;
 
@@ -79,6 +83,8 @@ pub(super) struct Observations {
     pub(super) dominant_id_bytes: Option<u64>,
     /// In a shortage: the most finished jobs that one job keeps from being evicted.
     pub(super) pins: Option<PinnedJobs>,
+    /// The number of stopped workflows, and the oldest of them.
+    pub(super) stopped: (usize, Vec<StoppedJob>),
     /// The queues whose attempts keep failing.
     pub(super) failing: Vec<(QueueName, QueueAttemptFailureStreak)>,
     /// The queues whose workers lack a task.
@@ -211,6 +217,7 @@ impl Observations {
             growth: Some(growth),
             dominant_id_bytes: retention::dominant_id_bytes(node),
             pins,
+            stopped: shared.replica.look(|machine| machine.state().stopped_jobs(STOPPED_MAX)),
             failing,
             missing_tasks,
             archive: node.archive.status(),

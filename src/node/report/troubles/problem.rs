@@ -99,6 +99,7 @@ codes! {
     CertificateExpiring "certificate_expiring" "The certificate in `tls_cert_file` expires soon, or has expired.";
     KeyChanging "key_changing" "This server has several cluster keys.";
     LogUnverified "log_unverified" "This server started without a valid `log-end` file, so it can't tell whether its log is complete.";
+    WorkflowsStopped "workflows_stopped" "Workflows are stopped, because their code no longer calls steps that they have begun.";
     JobsFailing "jobs_failing" "The jobs of a queue keep failing.";
     QueueUnattended "queue_unattended" "No worker takes the jobs of a queue.";
     QueueMisconfigured "queue_misconfigured" "The settings of a queue keep its jobs from their workers or their dead-letter queue.";

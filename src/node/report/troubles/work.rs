@@ -31,6 +31,7 @@ const NAMED_MAX: usize = 5;
 pub(super) fn troubles(seen: &Observations) -> Vec<Problem> {
     let letters = [letters_dropped(seen), dead_letters(seen)].concat();
     [
+        super::stopped::troubles(seen),
         failing(seen),
         missing_tasks(seen),
         unattended(seen),

@@ -171,7 +171,8 @@ impl Turn {
         if job.run().history.initialized() {
             return Ok(());
         }
-        let query = SavedQuery { token: Some(job.token), name: None, workflow: true };
+        let query =
+            SavedQuery { token: Some(job.token), name: None, workflow: true, messages: true };
         let history = job.repeat(|| job.api().saved(&job.work_id, &query)).await??;
         if let Some(delay_ms) = history.postpone_ms {
             let release = job.release().unstarted("the cluster has no space for its children yet");

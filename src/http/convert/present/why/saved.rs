@@ -1,22 +1,23 @@
 //! The reasons that follow from what a job has saved: its wait, its failed steps, and what it hasn't read.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, slice};
 
 use super::other;
 use crate::{
+    http::convert::present::path::stop_reason,
     node::RemedyCommand,
-    queue::{ChildCounts, JobId, SavedView, StepErrorView, StepName, WaitExplanation, WaitStatus},
+    queue::{ChildCounts, JobId, SavedView, StepErrorView, StepName, Stop, WaitExplanation},
     wire::{Reason, for_people},
 };
 
-/// The most failed steps, topics or signals that the reasons name.
+/// The most failed steps or topics that the reasons name.
 const NAMED_MAX: usize = 5;
 /// Follows the advice of a plain retry.
 const GOES_ON: &str = "and the job goes on even if its earlier steps were refunded elsewhere";
-/// Follows the advice of a command that makes the job forget an outcome.
-const CAVEAT: &str = "so don't use that after a refund or another compensation";
+/// Follows a failure that the job may have compensated.
+const REPLAYS: &str = "so a retry replays it. To do the work again, add a new job";
 
-/// The reason for a job that sleeps, or waits for a signal or for a message of these topics.
+/// The reason for a job that sleeps, or waits for a message of these topics. A wait without topics has its name as one.
 pub(super) fn wait(
     job: &JobId,
     name: &StepName,
@@ -28,18 +29,23 @@ pub(super) fn wait(
         || "without a timeout".to_owned(),
         |ms| format!("for another {}", for_people(ms)),
     );
-    if let Some(topic) = topics.first() {
-        let (command, topics) = (RemedyCommand::on("send", job).argument(topic), list(topics));
-        let text =
-            format!("it waits at {name} for a message ({topics}), {left}; send one with {command}");
-        return other("message", text);
-    }
-    let command = RemedyCommand::on("signal", job).argument(name);
     if is_sleep {
-        other("sleep", format!("it sleeps at {name}, {left}; wake it with {command}"))
-    } else {
-        other("signal", format!("it waits for the signal {name}, {left}; send it with {command}"))
+        let command = RemedyCommand::on("wake", job).argument(name);
+        return other("sleep", format!("it sleeps at {name}, {left}; wake it with {command}"));
     }
+
+    let topics = if topics.is_empty() { slice::from_ref(name) } else { topics };
+    let command = RemedyCommand::on("send", job).argument(&topics[0]);
+    let text = format!(
+        "it waits at {name} for a message ({}), {left}; send one with {command}",
+        list(topics)
+    );
+    other("message", text)
+}
+
+/// The reason for a workflow that has left its path.
+pub(crate) fn stopped(job: &JobId, stop: &Stop) -> Reason {
+    other("stopped", stop_reason(job, &stop.missed, stop.call.as_ref()))
 }
 
 /// The reason for a job that waits for a set of children. `left_ms` is the time until it gives up.
@@ -72,7 +78,7 @@ pub(super) fn children(
     )
 }
 
-/// The latest failed steps and children, and the messages and signals that the job hasn't read, perhaps because of a typo.
+/// The latest failed steps and children, and the messages that the job hasn't read, perhaps because of a typo.
 pub(crate) fn reasons(waits: &WaitExplanation, saved: &SavedView) -> Vec<Reason> {
     let latest = saved.errors().skip(saved.errors().count().saturating_sub(NAMED_MAX));
     let mut reasons: Vec<_> = latest.map(|it| failed_step(waits, &it)).collect();
@@ -81,23 +87,14 @@ pub(crate) fn reasons(waits: &WaitExplanation, saved: &SavedView) -> Vec<Reason>
         && let count @ 1.. = counts.unsuccessful()
     {
         let command = |verb| RemedyCommand::on(verb, &waits.job);
-        let afresh = if saved.is_batch() {
-            "add those to a new batch".to_owned()
-        } else {
-            let from = command("retry").option("--from", name);
-            format!(
-                "{from} starts all children anew, even completed ones, and repeats all later steps, {CAVEAT}"
-            )
-        };
         let next = if saved.retries_children() {
-            let retry = command("retry");
             let goes_on = if saved.is_batch() { String::new() } else { format!(", {GOES_ON}") };
-            format!("{retry} runs them again{goes_on}. If they were discarded or evicted, {afresh}")
-        } else {
-            let only = command("retry").option("--only", name);
             format!(
-                "The job has acted on that outcome, so a retry replays it; {only} runs them again, {CAVEAT}"
+                "{} runs them again{goes_on}. If they were discarded or evicted, add their work as new jobs",
+                command("retry")
             )
+        } else {
+            format!("The job has acted on that outcome, {REPLAYS}")
         };
         let text = format!(
             "{count} of its {} children at {name} didn't complete; list them with {}. {next}",
@@ -106,20 +103,12 @@ pub(crate) fn reasons(waits: &WaitExplanation, saved: &SavedView) -> Vec<Reason>
         );
         reasons.push(other("unsuccessful_children", text));
     }
-    if let count @ 1.. = saved.messages().len() {
-        let topics = list(saved.messages().iter().map(|it| &it.topic));
+    let signals = saved.unread_signals().map(|signal| &signal.name);
+    let topics: Vec<_> = signals.chain(saved.messages().iter().map(|it| &it.topic)).collect();
+    if let count @ 1.. = topics.len() {
         let noun = if count == 1 { "message" } else { "messages" };
-        reasons.push(other("unread_messages", format!("it has {count} unread {noun} ({topics})")));
-    }
-    let unread = saved
-        .waits()
-        .filter(|it| it.status == WaitStatus::Signalled && !it.is_read && it.children.is_none());
-    let names = list(unread.map(|it| it.name));
-    if saved.waiting_for.is_some() && !names.is_empty() {
-        reasons.push(other(
-            "unread_signals",
-            format!("it has unread signals with other names: {names}"),
-        ));
+        let text = format!("it has {count} unread {noun} ({})", list(topics));
+        reasons.push(other("unread_messages", text));
     }
     reasons
 }
@@ -129,12 +118,9 @@ fn failed_step(waits: &WaitExplanation, step: &StepErrorView<'_>) -> Reason {
     let retry = || RemedyCommand::on("retry", &waits.job);
     let next = match step.retry_in_ms {
         _ if has_ended && step.reruns => format!("{} runs it again, {GOES_ON}", retry()),
-        _ if has_ended => {
-            let only = retry().option("--only", &error.name);
-            format!("a retry replays this error; {only} runs the step again, {CAVEAT}")
-        }
-        None if waits.dead_letter_of.is_some() => {
-            format!("{} runs the step again, {CAVEAT}", retry().option("--only", &error.name))
+        _ if has_ended => format!("the job may have acted on that error, {REPLAYS}"),
+        None if waits.dead_letter_of.is_some() && step.reruns => {
+            format!("{} runs it again", RemedyCommand::on("move", &waits.job).flag("--back"))
         }
         Some(0) => "its next attempt is due".to_owned(),
         Some(ms) => format!("its next attempt is in {}", for_people(ms)),

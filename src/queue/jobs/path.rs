@@ -1,0 +1,255 @@
+//! Keeps a workflow on one path (guarantees, S34): a run does nothing new before it has called all that the job has begun.
+
+use std::collections::BTreeSet;
+
+use crate::{
+    Backoff, Change, CommandReply, Delay, Fail, Job, JobId, JobNumber, JobState, LeaseRef,
+    NextCall, OutcomeKind, PathObstacle, Proceed, Rejection, Release, ReleaseWithDetails, Retry,
+    RunReport, State, StepError, StepName, Stop, Token, Verdict,
+    jobs::idempotency::{LeaseHolderCall, NewOrRepeatedCall},
+    model::{backoff, saved::push},
+    read::weight::EstimateFootprint,
+    state::FoundJobOrTombstone,
+};
+
+/// A step, child set or receive that every later run must call.
+struct BegunCall<'job> {
+    kind: OutcomeKind,
+    name: &'job StepName,
+    sequence: u64,
+}
+
+impl State {
+    pub(crate) fn proceed(
+        &mut self,
+        proceed: &Proceed,
+        changes: &mut Vec<Change>,
+    ) -> Result<CommandReply, Rejection> {
+        let Proceed { holding, next, report, keeps_lease } = proceed;
+        // The repeat of a call that has ended the attempt gets the reply of that release or failure.
+        let lease = self.judge(holding, LeaseHolderCall::Release);
+        let number = match lease.or_else(|_| self.judge(holding, LeaseHolderCall::Fail))? {
+            NewOrRepeatedCall::Due(number) => number,
+            NewOrRepeatedCall::Repeated(reply) => return Ok(reply),
+        };
+        let job = self.job_numbered(number);
+
+        // A consumer of dead letters may complete the job with any code, but runs no step.
+        if job.dead_letter_of().is_some() && !matches!(next, NextCall::Step { .. }) {
+            return Ok(CommandReply::Proceeded(Verdict::Allowed { is_caught_up: true }));
+        }
+        job.check_writable()?;
+
+        let missed = report.as_ref().and_then(|run| self.first_missed(job, holding.token, run));
+        let is_exempt =
+            next.name().zip(report.as_ref()).is_some_and(|(name, run)| run.is_changed(name));
+        let obstacle = match &missed {
+            Some(name) if !is_exempt && !job.has_begun(next) => {
+                Some(PathObstacle::Missed(name.clone()))
+            }
+            _ => self.interrupted_step(job, holding.token, next).map(PathObstacle::Interrupted),
+        };
+
+        let verdict = match obstacle {
+            Some(obstacle) if *keeps_lease => Verdict::Held(obstacle),
+            Some(obstacle) => {
+                self.end_refused_run(number, proceed, &obstacle, changes)?;
+                Verdict::Stopped(obstacle)
+            }
+            None => {
+                if let NextCall::Step { name, .. } = next {
+                    self.start_step(number, holding, name, changes)?;
+                }
+                if missed.is_none() && self.clear_stop(number) {
+                    self.rev.0 += 1;
+                }
+                Verdict::Allowed { is_caught_up: missed.is_none() }
+            }
+        };
+        Ok(CommandReply::Proceeded(verdict))
+    }
+
+    /// The oldest call that the job has begun, and that this run has neither made nor listed as changed.
+    fn first_missed(&self, job: &Job, token: Token, run: &RunReport) -> Option<StepName> {
+        let saved = job.saved()?;
+        let sets = self.families.get(&job.number).into_iter().flat_map(|family| family.live());
+        let sets: BTreeSet<_> = sets.map(|set| &set.name).collect();
+
+        let step = |name, sequence| BegunCall { kind: OutcomeKind::Step, name, sequence };
+        let values = saved.steps.iter().map(|value| step(&value.name, value.sequence));
+        // A parallel branch of this run may have started a step since the report was made.
+        let errors =
+            saved.workflow().errors.iter().filter(|error| error.started_in() != Some(token));
+        let errors = errors.map(|error| step(&error.name, error.sequence));
+        // A sleep, a timeout and an open wait have had no effect.
+        let waits = saved.waits.iter().filter(|wait| {
+            sets.contains(&wait.name) || wait.is_read && wait.signal.is_some() && !wait.is_sleep
+        });
+        let waits = waits.map(|wait| BegunCall {
+            kind: OutcomeKind::Wait,
+            name: &wait.name,
+            sequence: wait.sequence,
+        });
+
+        let called: BTreeSet<_> = run.called.iter().map(|(kind, name)| (*kind, name)).collect();
+        let missed = values.chain(errors).chain(waits).filter(|call| {
+            !called.contains(&(call.kind, call.name))
+                && !saved.is_optional(call.sequence)
+                && !run.is_changed(call.name)
+        });
+        missed.min_by_key(|call| call.sequence).map(|call| call.name.clone())
+    }
+
+    /// The next step, if it has one attempt and an earlier run has used that without saving an outcome.
+    fn interrupted_step(&self, job: &Job, token: Token, next: &NextCall) -> Option<StepName> {
+        let NextCall::Step { name, max_attempts } = next else { return None };
+        let started_in = job.workflow().error(name)?.started_in()?;
+        let attempt_limit = max_attempts.unwrap_or_else(|| self.step_attempts(job));
+        (started_in != token && attempt_limit == 1).then(|| name.clone())
+    }
+
+    /// Records that a step may have its effect from now on.
+    fn start_step(
+        &mut self,
+        number: JobNumber,
+        holding: &LeaseRef,
+        name: &StepName,
+        changes: &mut Vec<Change>,
+    ) -> Result<(), Rejection> {
+        let job = self.job_numbered(number);
+        let known = job.workflow().error(name);
+        let has_value = job.saved().is_some_and(|saved| saved.step(name).is_some());
+        if has_value
+            || known
+                .is_some_and(|error| error.attempt > 0 || error.started_in() == Some(holding.token))
+        {
+            return Ok(());
+        }
+        self.check_saved_limits(job, known.is_none(), "", 0)?;
+
+        self.start(holding, changes)?;
+        self.rev.0 += 1;
+        let at = self.wall;
+        self.edit_saved(number, |saved| {
+            let start = StepError::start(name.clone(), holding.token, at, saved.next_sequence());
+            saved.edit_workflow(|workflow| {
+                workflow.errors.retain(|error| error.name != *name);
+                push(&mut workflow.errors, start);
+            });
+        });
+        Ok(())
+    }
+
+    fn end_refused_run(
+        &mut self,
+        number: JobNumber,
+        Proceed { holding, next, .. }: &Proceed,
+        obstacle: &PathObstacle,
+        changes: &mut Vec<Change>,
+    ) -> Result<(), Rejection> {
+        match obstacle {
+            PathObstacle::Missed(missed) => self.stop(number, holding, missed, next, changes),
+            // The function must not get an error for the step, because it would compensate an effect that may have happened.
+            PathObstacle::Interrupted(name) => {
+                let error = format!(
+                    "step {name} was interrupted, and has only one attempt. Check whether it had its effect: a retry of the job \
+                     runs it again"
+                );
+                let fail = Fail {
+                    holding: holding.clone(),
+                    error: Some(error.into()),
+                    retry: Retry::Never,
+                };
+                self.fail(&fail, changes).map(drop)
+            }
+        }
+    }
+
+    /// Releases a job that has left its path. It doesn't fail, because a parent or a dependent would act on that failure.
+    fn stop(
+        &mut self,
+        number: JobNumber,
+        holding: &LeaseRef,
+        missed: &StepName,
+        next: &NextCall,
+        changes: &mut Vec<Change>,
+    ) -> Result<(), Rejection> {
+        let earlier = self.stops.get(&number);
+        let stop = Stop {
+            missed: missed.clone(),
+            call: next.name().cloned(),
+            since: earlier.map_or(self.wall, |stop| stop.since),
+            runs: earlier.map_or(0, |stop| stop.runs).saturating_add(1),
+        };
+
+        // The job's own backoff may be zero, or hours.
+        let delay_ms = backoff::wait_ms(&Backoff::default(), &holding.job, stop.runs);
+        let release = ReleaseWithDetails {
+            release: Release { holding: holding.clone(), delay_ms },
+            reason: Some(format!("the workflow was stopped, because it missed {missed}").into()),
+            is_unstarted: false,
+        };
+        self.release(release, changes)?;
+
+        if !self.job_numbered(number).state().is_terminal() {
+            self.restart_age(number);
+            self.insert_stop(number, stop);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn insert_stop(&mut self, number: JobNumber, stop: Stop) {
+        self.clear_stop(number);
+        self.indexes.size += stop.weigh();
+        self.stops.insert(number, stop);
+    }
+
+    /// Records that a job has finished, moved or continued on its path. Returns whether it was stopped.
+    pub(crate) fn clear_stop(&mut self, number: JobNumber) -> bool {
+        if !self.stops.contains_key(&number) {
+            return false;
+        }
+        if let Some(stop) = self.stops.remove(&number) {
+            self.indexes.size -= stop.weigh();
+        }
+        true
+    }
+
+    /// The number of a job that is stopped.
+    pub(super) fn stopped_job(&self, id: &JobId) -> Option<JobNumber> {
+        let FoundJobOrTombstone::Job(job) = self.find(id)? else { return None };
+        let is_stopped = self.stops.contains_key(&job.number) && !job.state().is_terminal();
+        is_stopped.then_some(job.number)
+    }
+
+    /// Lets a stopped job run now, because an operator has retried it.
+    pub(super) fn wake_stopped(&mut self, number: JobNumber, changes: &mut Vec<Change>) {
+        if self.job_numbered(number).state() == JobState::Scheduled {
+            let phase = self.phase_after(Delay::For(0));
+            self.transition(number, changes, |job| job.phase = phase);
+            self.restart_age(number);
+        }
+    }
+}
+
+impl Job {
+    /// Whether an earlier run has made this call, so that it is on the job's path.
+    fn has_begun(&self, call: &NextCall) -> bool {
+        let Some(saved) = self.saved() else { return false };
+        let sequence = match call {
+            NextCall::Step { name, .. } => {
+                let value = saved.step(name).map(|value| value.sequence);
+                value.or_else(|| Some(saved.workflow().error(name)?.sequence))
+            }
+            NextCall::Wait(name) => {
+                let wait = saved.wait(name).filter(|wait| !saved.is_early_signal(wait));
+                wait.map(|wait| wait.sequence)
+            }
+            NextCall::End => None,
+        };
+        sequence.is_some_and(|sequence| !saved.is_optional(sequence))
+    }
+}
+
+#[cfg(test)]
+mod tests;
