@@ -30,7 +30,8 @@ from quorate.django import QuorateBackend, get_app
 from quorate.django._checks import check_settings
 
 OPTIONS = {"max_attempts": 2, "backoff": {"initial": 0}, "tasks": {"django_cases.large": {"max_attempts": 5}}}
-OPTIONS["tasks"] |= {"django_cases.purchase": {"workflow": True}, "django_cases.fan_out": {"workflow": True}}
+OPTIONS["tasks"] |= {f"django_cases.{it}": {"workflow": True} for it in ("nap", "purchase", "fan_out", "meet")}
+OPTIONS["tasks"] |= {"django_cases.deployed": {"workflow": True, "changed": ["audit"]}}
 settings.configure(
     DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}},
     TASKS={"default": {"BACKEND": "quorate.django.QuorateBackend", "OPTIONS": OPTIONS}},
@@ -219,6 +220,19 @@ def test_a_workflow_finishes_once():
         app.client.send((result := purchase.enqueue()).id, "amount", "y")
         assert [it.exception_class for it in finished(result).errors] == [quorate.StepFailed]
     assert seen == ["SUCCESSFUL", "FAILED"]
+
+
+@task
+def deployed():
+    return [quorate.current_job().step(it, str, it) for it in ("audit", "charge")]
+
+
+def test_inline_checks_a_deploy():
+    with app.inline(previous={deployed: lambda: quorate.current_job().step("charge", str, "old")}):
+        assert finished(deployed.enqueue()).return_value == ["audit", "old"]
+    previous = {deployed: lambda: quorate.current_job().step("refund", int)}
+    with app.inline(previous=previous), pytest.raises(quorate.QuorateError, match="'refund'"):
+        deployed.enqueue()
 
 
 @task

@@ -9,35 +9,37 @@ from decimal import Decimal
 import pytest
 from servers import until
 from test_examples import running
-from test_resume import app, queue, task, working
+from test_resume import app, queue, task, workflow, working
 from test_workflows import throw
 
 import quorate
 from quorate import current_job
 
-__all__ = ["app", "queue", "task", "working"]
+__all__ = ["app", "queue", "task", "workflow", "working"]
 
 
-@pytest.fixture(params=[False, True], ids=["default", "strict"])
-def strict(request):
-    return request.param
+@pytest.fixture(autouse=True)
+def short_branch_timeout(monkeypatch):
+    monkeypatch.setattr("quorate._path._BRANCH_TIMEOUT", 0.05)
 
 
-@pytest.fixture
-def workflow(app, client, queue, strict):
-    yield app.task(workflow=True, strict=strict, queue=queue, backoff={"initial": 0})
-    client.cancel_all(queue=queue)
+def stop_reason(client, added):
+    """Return why a job is stopped, once no worker holds it."""
+    job = client.get(added.id)
+    return job.state == "scheduled" and job.saved and job.saved.stopped
 
 
 def deploy_while_waiting(client, added, deploy):
+    """Return the job once it has ended or stopped."""
     until(lambda: client.get(added.id).waiting_for == "go")
     deploy()
-    client.signal(added.id, "go")
-    return added.wait(20)
+    client.send(added.id, "go")
+    until(lambda: client.get(added.id).has_ended or stop_reason(client, added))
+    return client.get(added.id)
 
 
 @pytest.mark.parametrize("ending", ["refund", "return", "restart"])
-def test_a_run_that_leaves_its_path_warns_or_stops_until_the_rollback(app, client, workflow, strict, ending, caplog):
+def test_a_run_that_leaves_its_path_stops_until_the_rollback(app, client, workflow, ending, caplog):
     done, is_deployed = [], []
 
     @workflow
@@ -49,23 +51,20 @@ def test_a_run_that_leaves_its_path_warns_or_stops_until_the_rollback(app, clien
             job.restart(None)
         try:
             job.step("ship", done.append, "ship" if not is_deployed else {}["typo"])
-            job.wait_for("go")
+            job.receive("go", "go")
         except Exception:
             job.step("refund", done.append, "refund")
 
     with running(app.worker()):
-        ended = deploy_while_waiting(client, added := order.add(), lambda: is_deployed.append(True))
-        if strict:
-            assert ("an earlier run called 'ship'" in ended.error, ended.attempt > 1, done) == (True, True, ["ship"])
-            is_deployed.clear()
-            client.retry(added.id)
+        added = order.options(max_attempts=1).add()
+        stopped = deploy_while_waiting(client, added, lambda: is_deployed.append(True))
+        assert ("ship" in stopped.saved.stopped, done) == (True, ["ship"])
+        is_deployed.clear()
         added.result(20)
-    assert done == ["ship"] + ["refund"] * (ending == "refund" and not strict)
-    warning = "without calling its saved steps ship"
-    assert [warning in caplog.text, warning in client.logs(added.id)] == [not strict] * 2
+    assert (done, stopped.saved.stopped in caplog.text) == (["ship"], True)
+    assert {it.levelname for it in caplog.records} == {"WARNING"}
 
 
-@pytest.mark.parametrize("strict", [True])
 def test_a_retry_before_the_rollback_keeps_a_step_between_its_attempts(app, client, workflow):
     done, version = [], ["old"]
 
@@ -81,9 +80,8 @@ def test_a_retry_before_the_rollback_keeps_a_step_between_its_attempts(app, clie
         version[0] = "new"
         client.cancel(added.id)
         client.retry(added.id)
-        assert "an earlier run called 'ship'" in added.wait(20).error
+        assert "ship" in until(lambda: stop_reason(client, added))
         version[0] = "rollback"
-        client.retry(added.id)
         added.result(20)
     assert done == ["ship"]
 
@@ -106,7 +104,7 @@ def test_an_unreadable_outcome_of_children_cannot_be_caught(app, client, queue, 
     def order():
         try:
             list(current_job().gather("labels", map(labels[-1].job, items)).results())
-            current_job().wait_for("go")
+            current_job().receive("go", "go")
         except Exception as error:
             caught.append(error)
 
@@ -119,7 +117,7 @@ def test_an_unreadable_outcome_of_children_cannot_be_caught(app, client, queue, 
         added.result(20)
 
 
-def test_a_result_that_was_stored_as_text_warns_or_stops_its_parent(task, workflow, strict, working, caplog):
+def test_a_result_that_was_stored_as_text_fails_its_parent(task, workflow, working):
     @task
     def price():
         return {"total": Decimal("1.50")}
@@ -128,13 +126,8 @@ def test_a_result_that_was_stored_as_text_warns_or_stops_its_parent(task, workfl
     def order():
         return current_job().call("price", price)
 
-    with working():
-        if strict:
-            with pytest.raises((quorate.JobEnded, quorate.Refuse), match="stored its result as text"):
-                order.add().result(20)
-        else:
-            order.add().result(20)
-            assert "child 0 of 'price' stored its result as text" in caplog.text
+    with working(), pytest.raises((quorate.JobEnded, quorate.Refuse), match="stored its result as text"):
+        order.add().result(20)
 
 
 @pytest.mark.parametrize("shape", ["branches", "loop", "children"])
@@ -171,14 +164,15 @@ def test_retry_only_pays_each_item_once(app, client, task, workflow, shape):
 
     with running(app.worker()):
         added = payroll.add()
-        assert f"`queue retry {added.id} --only pay-1`" in added.wait(20).error
+        assert "--only" not in added.wait(20).error
         broken.clear()
-        client.retry(added.id, only="pay-1")
+        with pytest.raises(quorate.WrongState, match="alert"):
+            client.retry(added.id, only="pay-1")
+        client.retry(added.id, only="pay-1", force=True)
         added.result(20)
     assert sorted(paid) == [0, 1, 2, 3]
 
 
-@pytest.mark.parametrize("strict", [True])
 def test_a_step_that_was_passed_since_retry_only_cannot_be_skipped(app, client, workflow):
     done, broken, last = [], [True], ["ship"]
 
@@ -190,13 +184,13 @@ def test_a_step_that_was_passed_since_retry_only_cannot_be_skipped(app, client, 
             current_job().step("ship", done.append, "ship")
             raise
         current_job().step(last[-1], done.append, last[-1])
-        current_job().wait_for("go")
+        current_job().receive("go", "go")
 
     with running(app.worker()):
         (added := order.options(max_attempts=1).add()).wait(20)
         broken.clear()
-        client.retry(added.id, only="mail")
-        assert "can't start 'refund'" in deploy_while_waiting(client, added, lambda: last.append("refund")).error
+        client.retry(added.id, only="mail", force=True)
+        assert "ship" in deploy_while_waiting(client, added, lambda: last.append("refund")).saved.stopped
     assert done == ["ship"]
 
 
@@ -221,7 +215,7 @@ def test_a_retry_keeps_an_error_if_a_run_has_skipped_the_child_that_compensates_
 
 
 @pytest.mark.parametrize("change", ["nothing", "wait", "items"])
-def test_strict_notices_a_renamed_wait_and_unread_items_but_no_early_signal(app, client, workflow, strict, change):
+def test_a_run_notices_a_renamed_sleep_and_unread_items_but_no_early_message(app, client, workflow, change):
     changes = []
 
     @workflow
@@ -229,14 +223,14 @@ def test_strict_notices_a_renamed_wait_and_unread_items_but_no_early_signal(app,
         job = current_job()
         job.sleep("renamed" if "wait" in changes else "nap", 0)
         job.gather("all", [{"queue": "unused"}] * ("items" in changes))
-        job.wait_for("go")
+        job.receive("go", "go")
         job.step("ship", lambda: None)
-        job.wait_for("early")
+        job.receive("early", "early")
 
-    client.signal((added := order.add()).id, "early")
+    client.send((added := order.add()).id, "early")
     with running(app.worker()):
         ended = deploy_while_waiting(client, added, lambda: changes.append(change))
-    assert ended.state == ("failed" if strict and change != "nothing" else "completed")
+    assert (ended.state == "completed", ended.state == "failed") == (change == "nothing", change == "items")
 
 
 def test_an_outcome_can_be_copied(task, workflow, working):
@@ -253,6 +247,78 @@ def test_an_outcome_can_be_copied(task, workflow, working):
         assert parent.add().result(20) == [0, True]
 
 
-def test_strict_requires_a_workflow(app):
-    with pytest.raises(TypeError, match="requires `workflow=True`"):
-        app.task(strict=True)(lambda: None)
+@pytest.mark.parametrize(
+    ("options", "error"),
+    [
+        ({"workflow": True, "changed": "audit"}, "a list of names"),
+        ({"workflow": True, "changed": [""]}, "1 to 256 bytes"),
+        ({"workflow": True, "changed": list(map(str, range(101)))}, "more than 100"),
+        ({"changed": ["audit"]}, "requires `workflow=True`"),
+    ],
+)
+def test_changed_is_checked_at_the_definition(app, options, error):
+    with pytest.raises((TypeError, ValueError), match=error):
+        app.task(**options)
+    with pytest.raises((TypeError, ValueError), match=error):
+        quorate.worker("a", **options)(print)
+
+
+@pytest.mark.parametrize(
+    ("options", "state"),
+    [({"strict": True}, "stopped"), ({"strict": False}, "completed"), ({"changed": ["notify-*"]}, "completed")],
+)
+def test_a_worker_exempts_changed_steps(app, client, queue, options, state):
+    names = ["notify-1"]
+
+    def work(job):
+        job.step(names[-1], int)
+        job.receive("go", "go")
+
+    with running(quorate.worker(queue, workflow=True, client=app.async_client, **options)(work)):
+        job = deploy_while_waiting(client, client.add(queue=queue), lambda: names.append("notify-2"))
+    assert ("stopped" if job.saved and job.saved.stopped else job.state) == state
+    client.cancel_all(queue=queue)
+
+
+def steps(*names):
+    def order():
+        return [current_job().step(it, str, it) for it in names]
+
+    return order
+
+
+@pytest.mark.parametrize(
+    ("names", "changed", "missed"),
+    [
+        (["charge", "ship", "mail"], [], None),
+        (["audit", "charge", "ship"], [], "charge"),
+        (["audit", "charge", "ship"], ["audit"], None),
+        (["charge"], [], "ship"),
+        (["charge"], ["sh*"], None),
+    ],
+)
+def test_inline_checks_a_deploy(app, names, changed, missed):
+    order = app.task(workflow=True, changed=changed)(steps(*names))
+    with app.inline(previous={order: steps("charge", "ship")}):
+        if missed is None:
+            assert order.add().result() == names
+        else:
+            with pytest.raises(quorate.QuorateError, match=f"an earlier run called '{missed}'"):
+                order.add()
+
+
+def test_inline_replays_a_saga_that_has_failed_and_shows_other_errors_of_the_old_function(app):
+    async def old():
+        try:
+            await current_job().step("post", throw, quorate.Refuse())
+        except quorate.StepFailed:
+            await current_job().step("refund", int)
+            raise
+
+    order = app.task(workflow=True)(steps("ship"))
+    with app.inline(previous={order: old}), pytest.raises(quorate.QuorateError, match="can't start 'ship'"):
+        order.add()
+    with app.inline(previous={order: lambda: 1 / 0}), pytest.raises(ZeroDivisionError):
+        order.add()
+    with pytest.raises(TypeError, match="keys of `previous`"), app.inline(previous={"order": old}):
+        pass

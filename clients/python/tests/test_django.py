@@ -77,11 +77,13 @@ def greet():
     logging.getLogger("django").warning("hello")
     return "old"
 
-@task
-async def steps():
+@task(workflow=True)
+async def steps(is_wrapped=False):
     async def one(): return 1
-    try: await sync_to_async(quorate.current_job().step)("a", one)
-    except TypeError as error: return [str(error), await sync_to_async(quorate.current_job().step)("b", async_to_sync(one))]
+    return await sync_to_async(quorate.current_job().step)("a", async_to_sync(one) if is_wrapped else one)
+
+@task(workflow=True)
+async def wrapped_steps(): return await steps.func(True)
 
 signals.task_finished.connect(lambda task_result, **_: print(task_result.task.name, task_result.status), weak=False)
 quorate.django.get_app().on_failure(lambda job, error: print(type(error).__name__))
@@ -116,8 +118,8 @@ def test_the_worker_reloads(enqueue):
     with subprocess.Popen([*WORKER, "--reload"]) as worker:
         try:
             assert enqueue("greet").result(60) == "old"
-            advice, result = enqueue("steps").result(20)
-            assert ("async_to_sync(function)" in advice, result) == (True, 1)
+            assert "async_to_sync(function)" in enqueue("steps").wait(20).error
+            assert enqueue("wrapped_steps").result(20) == 1
             Path("shop/tasks.py").write_text(PROJECT["shop/tasks.py"].replace('"old"', '"newer"'))
             until(lambda: enqueue("greet").result(60) == "newer", 60)
         finally:

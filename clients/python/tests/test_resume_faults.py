@@ -8,25 +8,29 @@ from types import SimpleNamespace
 import pytest
 from servers import until
 from test_examples import running
-from test_resume import app, job, queue, task
+from test_resume import app, job, queue, task, workflow
 
 import quorate
 from quorate._http import Response
 from quorate._servers import ServerPool
 
-__all__ = ["app", "job", "queue", "task"]
+__all__ = ["app", "job", "queue", "task", "workflow"]
 
 SHORTAGE = 503, {"code": "memory_full", "retryable": True}
 
 
 @pytest.fixture
 def wire(monkeypatch):
-    """Records the verbs below `/work`. It refuses those in `refusals`, and awaits each hook in `after` once."""
+    """Records the verbs below `/work`. It refuses those in `refusals`, and awaits each hook in `after` once.
+
+    A refusal of `save` also applies to a `proceed` with a value.
+    """
     wire, original = SimpleNamespace(verbs=[], refusals={}, after={}), ServerPool._request
 
     async def request(self, server, connection, token, request, *rest):
         wire.verbs.append(verb := request.split()[1].decode().removeprefix("/work/").split("/")[0])
-        if refusal := wire.refusals.get(verb):
+        has_save = verb == "proceed" and b'"save":{' in request
+        if refusal := wire.refusals.get("save" if has_save else verb):
             response = Response(refusal[0], {}, json.dumps(refusal[1]).encode())
             server.keep(connection, token, response)
             return response
@@ -36,29 +40,35 @@ def wire(monkeypatch):
         return response
 
     monkeypatch.setattr(ServerPool, "_request", request)
-    for module in ("_saves", "_steps", "_scheduler"):
+    for module in ("_fenced_calls", "_path", "_saves", "_scheduler"):
         monkeypatch.setattr(f"quorate.{module}.SHORTAGE_DELAY", 0.02)
     return wire
 
 
-def test_only_jobs_with_steps_read_and_each_step_is_one_request(app, task, wire):
+def test_only_workflows_read_and_each_short_step_is_one_request(app, task, workflow, wire, monkeypatch):
+    monkeypatch.setattr("quorate._workflow._SHORT_STEP", 60)
+    monkeypatch.setattr("quorate._save_timer.SaveTimer.start", lambda *_: None)
+
     @task
-    def work(names):
-        return [quorate.current_job().step(it, int) for it in names]
+    def plain(): ...
+
+    @workflow
+    def work():
+        return [quorate.current_job().step(it, int) for it in "abc"]
 
     with running(app.worker()):
-        assert [work.add(it).result(20) for it in ("", "abc")] == [[], [0, 0, 0]]
-    assert (wire.verbs.count("saved"), wire.verbs.count("save")) == (1, 3)
+        assert [plain.add().result(20), work.add().result(20)] == [None, [0, 0, 0]]
+    assert [wire.verbs.count(it) for it in ("saved", "proceed", "save")] == [1, 3, 1]
 
 
 def test_a_save_that_is_retried_for_long_warns_once(job, wire, caplog, monkeypatch):
     monkeypatch.setattr("quorate._fenced_calls._WARNING_DELAY", 0)
     wire.refusals["save"] = 503, {"code": "no_leader", "retryable": True}
     with ThreadPoolExecutor() as thread:
-        saving = thread.submit(job.step, "a", int)
+        saving = thread.submit(job.checkpoint, 1)
         until(lambda: wire.verbs.count("save") > 3)
         wire.refusals.clear()
-        assert saving.result(20) == 0
+        assert saving.result(20) is None
     assert caplog.text.count("its steps, retrying") == 1
 
 
@@ -66,25 +76,41 @@ def test_unknown_outcomes_are_retried(client, job, wire):
     async def lose():
         raise quorate.OutcomeUnknown
 
-    wire.after = dict.fromkeys(["saved", "save", "wait"], lose)
+    wire.after = dict.fromkeys(["saved", "save"], lose)
     job.checkpoint("a")
     client.call("POST", "/work/save", {"work_id": job.id, "token": job.token, "number": 2, "value": "late"})
     job.checkpoint("b")
-    with pytest.raises(quorate.Suspended, match="to wait"):
-        job.wait_for("go")
     assert (client.saved(job.id).checkpoint, client.saved(job.id).number, job.lost) == ("b", 3, None)
 
 
-def test_a_heartbeat_and_a_signal_may_overtake_the_response_to_a_wait(app, task, wire, caplog):
+def test_a_workflow_repeats_requests_with_unknown_outcomes(app, client, workflow, wire):
+    calls = []
+
+    async def lose():
+        raise quorate.OutcomeUnknown
+
+    @workflow
+    def work():
+        quorate.current_job().options(max_attempts=1).step("a", calls.append, "a")
+        quorate.current_job().receive("go", "go")
+
+    wire.after = dict.fromkeys(["saved", "proceed", "save", "wait"], lose)
+    with running(app.worker()):
+        added = work.add()
+        until(lambda: client.get(added.id).waiting_for)
+    assert (calls, client.saved(added.id).steps, wire.after) == (["a"], {"a": None}, {})
+
+
+def test_a_heartbeat_and_a_message_may_overtake_the_response_to_a_wait(app, workflow, wire, caplog):
     async def delay():
         job = quorate.current_job()
         await asyncio.to_thread(until, lambda: job.token not in job._leases._held)
-        await app.async_client.signal(job.id, "go", 7)
+        await app.async_client.send(job.id, "go", 7)
         await app.async_client.wait(job.id, 20)
 
-    @task
+    @workflow
     async def work():
-        return await quorate.current_job().wait_for("go")
+        return (await quorate.current_job().receive("go", "go")).value
 
     wire.after["wait"] = delay
     with running(app.worker(concurrency=2)):
@@ -92,39 +118,33 @@ def test_a_heartbeat_and_a_signal_may_overtake_the_response_to_a_wait(app, task,
     assert caplog.messages == []
 
 
-def test_a_job_runs_on_in_a_shortage_and_saves_later_in_order(client, job, wire):
+def test_a_job_runs_on_in_a_shortage_and_saves_a_later_checkpoint(client, job, wire):
     wire.refusals["save"] = SHORTAGE
-    job.step("b", lambda: [1]).append("changes nothing")
     job.checkpoint(1)
     job.checkpoint(2)
-    job.sleep("nap", 0.05)
-    client.signal(job.id, "a & b", 7)
-    assert (job.wait_for("a & b"), job.step("a", int), job.last_checkpoint()) == (7, 0, 2)
-    with ThreadPoolExecutor() as thread:
-        wire.verbs.clear()
-        waiting = thread.submit(job.wait_for, "go", 60)
-        until(lambda: wire.verbs.count("wait") > 1)
-        assert (client.get(job.id).waiting_for, client.saved(job.id).waits["go"].status) == (None, "waiting")
-        wire.refusals.clear()
-        assert isinstance(waiting.exception(20), quorate.Suspended)
-    waits = {"nap": "timed_out", "a & b": "signalled", "go": "waiting"}
-    assert client.get(job.id).saved == quorate.SavedSummary(["b", "a"], waits, "go", 2, 1)
-    assert (client.saved(job.id).steps["b"], client.get(job.id).waiting_for) == ([1], "go")
+    assert (job.last_checkpoint(), client.saved(job.id).number) == (2, 0)
+    wire.refusals.clear()
+    until(lambda: job.checkpoint(3) or client.saved(job.id).number)
+    assert client.saved(job.id).checkpoint == 3
 
 
-def test_only_the_servers_decide_that_a_wait_has_timed_out(client, job, wire):
+def test_only_the_servers_decide_that_a_wait_has_timed_out(app, client, workflow, wire):
+    @workflow
+    def work():
+        return quorate.current_job().receive("go", "go", 0).value
+
     wire.refusals["wait"] = SHORTAGE
-    with ThreadPoolExecutor() as thread:
-        waiting = thread.submit(job.wait_for, "go", 0)
-        until(lambda: waiting.done() or wire.verbs.count("wait") > 4)
-        client.signal(job.id, "go", 7)
+    with running(app.worker()):
+        added = work.add()
+        until(lambda: wire.verbs.count("wait") > 4)
+        client.send(added.id, "go", 7)
         wire.refusals.clear()
-        assert waiting.result(20) == 7
+        assert added.result(20) == 7
 
 
 @pytest.mark.parametrize(("refused", "state"), [("wait", "pending"), ("save", "completed")])
-def test_a_drain_ends_a_wait_in_the_process_unless_a_value_is_unsaved(app, task, client, wire, refused, state):
-    @task
+def test_a_drain_ends_a_wait_in_the_process_unless_a_value_is_unsaved(app, workflow, client, wire, refused, state):
+    @workflow
     async def work():
         await quorate.current_job().step("stop", worker.stop)
         await quorate.current_job().sleep("nap", 0.2)

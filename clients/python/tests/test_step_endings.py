@@ -6,12 +6,12 @@ from contextlib import suppress
 import pytest
 from servers import until
 from test_examples import running
-from test_workflows import SHORTAGE, app, queue, task, throw, wire, workflow, working
+from test_workflows import SHORTAGE, app, queue, throw, wire, workflow, working
 
 import quorate
 from quorate import StepFailed, current_job
 
-__all__ = ["app", "queue", "task", "wire", "workflow", "working"]
+__all__ = ["app", "queue", "wire", "workflow", "working"]
 
 
 def test_an_error_stays_if_an_earlier_run_began_to_handle_it(app, workflow):
@@ -31,26 +31,12 @@ def test_an_error_stays_if_an_earlier_run_began_to_handle_it(app, workflow):
         assert not added.wait(20).saved.failed_steps["ship"].reruns
 
 
-@pytest.mark.parametrize("has_own_limit", [True, False])
-def test_a_refusal_beside_a_hung_step_precedes_the_time_limit(app, client, queue, has_own_limit):
-    @app.task(queue=queue, run_max=60 if has_own_limit else 2, max_attempts=1)
-    async def work():
-        job = current_job()
-        await job.last_checkpoint()
-        await asyncio.gather(job.step("hung", asyncio.Event().wait), job.step("a", throw, quorate.Refuse("no")))
-
-    with running(app.worker()):
-        added = work.options(run_max=2).add() if has_own_limit else client.add({}, queue=queue, type=work.type, max_attempts=1)
-        assert added.wait(20).error == "no"
-
-
-@pytest.mark.parametrize("is_workflow", [False, True])
-def test_a_wait_does_not_delay_a_step_that_a_drain_holds_back(app, client, task, workflow, is_workflow):
-    @(workflow if is_workflow else task)
+def test_a_wait_does_not_delay_a_step_that_a_drain_holds_back(app, client, workflow):
+    @workflow
     async def work():
         job = current_job()
         await job.step("stop", lambda: worker.stop() or asyncio.to_thread(until, lambda: job._is_draining))
-        await asyncio.gather(job.wait_for("reply"), job.step("ask", app.async_client.signal, job.id, "reply"))
+        await asyncio.gather(job.receive("reply", "reply"), job.step("ask", app.async_client.send, job.id, "reply"))
 
     added, worker = work.add(), app.worker()
     asyncio.run(asyncio.wait_for(worker.work(), 20))
@@ -61,12 +47,12 @@ def test_a_wait_does_not_delay_a_step_that_a_drain_holds_back(app, client, task,
 
 def test_a_wait_does_not_overtake_a_snooze(app, workflow, wire, monkeypatch):
     async def ask(job):
-        await (app.async_client.signal(job.id, "reply") if "release" in wire.verbs else job.release())
+        await (app.async_client.send(job.id, "reply") if "release" in wire.verbs else job.release())
 
     @workflow
     async def work():
         job = current_job()
-        await asyncio.gather(job.wait_for("reply"), job.step("slow", asyncio.sleep, 0.6), job.step("ask", ask, job))
+        await asyncio.gather(job.receive("reply", "reply"), job.step("slow", asyncio.sleep, 0.6), job.step("ask", ask, job))
 
     monkeypatch.setattr("quorate._fenced_calls._POLL_MAX", 1)  # The wait notices the end of the slow step first.
     with running(app.worker()):
@@ -79,6 +65,7 @@ def test_a_snooze_waits_for_unsaved_outcomes(app, workflow, wire):
     @workflow
     def work():
         current_job().step("a", calls.append, "a")
+        until(lambda: "start" in wire.verbs)
         if wire.refusals.pop("save", None):
             current_job().release()
 
@@ -145,20 +132,3 @@ def test_a_receive_in_flight_wins_a_race_and_keeps_its_message(app, workflow, wi
     app.client.send(added.id, "t", 7)
     with running(app.worker()):
         assert added.result(20) == [1, 7]
-
-
-def test_a_draining_worker_reports_a_refusal_at_once(app, client, task):
-    @task
-    async def work():
-        job, started = current_job(), asyncio.Event()
-
-        async def refuse():
-            await started.wait()
-            worker.stop()
-            raise quorate.Refuse("no")
-
-        await asyncio.gather(job.step("slow", lambda: started.set() or asyncio.sleep(8)), refuse())
-
-    added, worker = work.add(), app.worker()
-    asyncio.run(asyncio.wait_for(worker.work(), 20))
-    assert (client.get(added.id).state, client.get(added.id).saved) == ("failed", None)

@@ -92,7 +92,9 @@ def test_a_wait_is_no_error_of_its_span(server):
     app, exporter, provider = quorate.App(server.address), InMemorySpanExporter(), TracerProvider()
     provider.add_span_processor(BatchSpanProcessor(exporter))
     quorate.otel.instrument(app, tracer_provider=provider)
-    task = app.task(queue="traced-wait", type="nap", max_attempts=1)(lambda: quorate.current_job().sleep("nap", 0.1))
+    task = app.task(queue="traced-wait", type="nap", workflow=True, max_attempts=1)(
+        lambda: quorate.current_job().sleep("nap", 0.1)
+    )
     with running(app.worker()):
         task.add().result(60)
     assert [it.status.is_ok for it in exporter.get_finished_spans()] == [True] * 3
@@ -147,7 +149,7 @@ class Recorder(sentry_sdk.Transport):
 sentry_sdk.init("http://key@127.0.0.1:9/1", transport=Recorder, traces_sample_rate=1.0, auto_enabling_integrations=False)
 sentry_sdk.set_tag("region", "eu")
 
-@app.task(queue="sentry", max_attempts=1)
+@app.task(queue="sentry", workflow=True, max_attempts=1)
 async def coroutine():
     await quorate.current_job().sleep("not an error", 0.1)
     sentry_sdk.set_tag("region", sentry_sdk.get_isolation_scope()._tags["region"] + "2")

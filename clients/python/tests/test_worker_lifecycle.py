@@ -139,8 +139,13 @@ def test_an_idle_worker_has_a_waiting_heartbeat_and_announces_itself(serve, monk
 
 def test_a_worker_that_exits_after_a_step_loses_its_job_before_the_lease_ends(server, client):
     job = client.add(queue="dying", lease=600)
-    source = "quorate.Worker(lambda job: os._exit(job.step('a', int)), 'dying', client=quorate.AsyncClient(sys.argv[1])).run()"
-    command = [sys.executable, "-c", f"import os, sys, quorate; {source}", server.address]
+    source = "quorate.Worker(lambda job: os._exit(job.step('a', int)), 'dying', workflow=True, client=client).run()"
+    command = [
+        sys.executable,
+        "-c",
+        f"import os, sys, quorate; client = quorate.AsyncClient(sys.argv[1]); {source}",
+        server.address,
+    ]
     assert b"queues: dying" in subprocess.run(command, capture_output=True, timeout=30).stderr
     until(lambda: client.get(job.id).state in ("pending", "scheduled"))
 

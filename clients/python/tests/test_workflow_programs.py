@@ -44,11 +44,13 @@ def test_a_refunded_order_never_ships():
     for failed, repaired in (("charge", ["charge"]), ("refund", ["refund", "ship"]), ("ship", [])):
         error = job.wait(TIMEOUT).error
         assert error.startswith(f"step {failed} failed: ConnectionError: {failed} is down")
-        assert ("A retry replays" in error) == (failed == "ship")
         for service in repaired:
             record(job.id, f"# {service} is up")
         app.client.retry(job.id)
-    assert "`queue retry saga --only ship`" in job.wait(TIMEOUT).error
+    assert "--only" not in job.wait(TIMEOUT).error
+    with pytest.raises(quorate.WrongState) as refusal:
+        app.client.retry(job.id, only="ship")
+    assert "refund" in refusal.value.details["later_steps"]
     assert effects(job) == ["charge", "invoice", "refund"]
 
 
@@ -57,7 +59,7 @@ def test_the_approved_fallback_is_published():
     job = programs.article.options(id="article").add()
     until(lambda: app.client.get(job.id).waiting_for, TIMEOUT)
     record(job.id, "# large model is up")
-    app.client.signal(job.id, "approval")
+    app.client.send(job.id, "approval")
     job.result(TIMEOUT)
     review, publish = effects(job)
     assert review.removeprefix("review draft") == publish.removeprefix("publish draft")

@@ -1,4 +1,4 @@
-"""The rules of workflows, and the warnings that lead ordinary tasks to them."""
+"""The rules of workflows."""
 
 import asyncio
 import operator
@@ -17,19 +17,13 @@ import uvloop
 from pydantic import BaseModel, SecretStr
 from servers import until
 from test_examples import running
-from test_resume import DAY, Position, app, queue, task, working
+from test_resume import DAY, Position, app, queue, task, workflow, working
 from test_resume_faults import SHORTAGE, wire
 
 import quorate
 from quorate import StepFailed, current_job
 
-__all__ = ["app", "queue", "task", "wire", "working"]
-
-
-@pytest.fixture
-def workflow(app, client, queue):
-    yield app.task(workflow=True, queue=queue, backoff={"initial": 0})
-    client.cancel_all(queue=queue)
+__all__ = ["app", "queue", "task", "wire", "workflow", "working"]
 
 
 def throw(error):
@@ -152,30 +146,32 @@ def test_a_snooze_inside_a_step_lets_the_others_save(workflow, working):
 
     async def once(name):
         calls.append(name)
-        await (current_job().release() if calls == ["slow", "snooze"] else asyncio.sleep(0.05))
+        await (current_job().release() if name == "snooze" and calls.count(name) == 1 else asyncio.sleep(0.05))
 
     @workflow
     async def work():
-        await asyncio.gather(*(current_job().options(max_attempts=1).step(it, once, it) for it in ("slow", "snooze")))
+        await asyncio.gather(*(current_job().options(max_attempts=2).step(it, once, it) for it in ("slow", "snooze")))
 
     with working():
         work.add().result(20)
-    assert calls == ["slow", "snooze", "snooze"]
+    assert sorted(calls) == ["slow", "snooze", "snooze"]
 
 
 def test_a_suspension_among_gathered_results_is_no_error(app, workflow):
     @workflow
     async def work():
-        return sum(await asyncio.gather(current_job().wait_for("go"), current_job().step("a", int), return_exceptions=True))
+        job = current_job()
+        message, number = await asyncio.gather(job.receive("go", "go"), job.step("a", int), return_exceptions=True)
+        return message.value + number
 
-    with app.inline(signals={"go": 7}):
+    with app.inline(messages=[("go", 7)]):
         assert work.options(max_attempts=1).add().result() == 7
 
 
-def test_a_deploy_may_insert_and_remove_steps(app, workflow):
+def test_a_deploy_may_insert_and_remove_steps(app, queue):
     versions, calls = ["xab", "xab", "arb"], []
 
-    @workflow
+    @app.task(workflow=True, queue=queue, changed=["x", "r"])
     async def work():
         for name in versions.pop():
             await current_job().step(name, calls.append, name)
@@ -299,6 +295,7 @@ def test_the_drain_timeout_saves_what_a_shortage_has_left(app, client, workflow,
     @workflow
     def work():
         current_job().step("a", int)
+        until(lambda: "start" in wire.verbs)
         is_behind.set()
         may_end.wait(20)
 
@@ -322,7 +319,7 @@ def test_a_shortage_keeps_the_job_in_its_slot_and_its_outcomes_in_order(app, cli
         job.step("b", int)
         assert not fails
         wire.refusals.clear()
-        job.wait_for("go")
+        job.receive("go", "go")
 
     wire.refusals["save"] = SHORTAGE
     with running(app.worker()):
@@ -372,9 +369,8 @@ def test_messages_survive_restarts_until_the_mailbox_closes(app, workflow):
         assert work.add().result() == [3, 2]
 
 
-@pytest.mark.parametrize("is_workflow", [False, True])
-def test_a_step_in_a_thread_pool_knows_its_job(task, workflow, working, is_workflow):
-    @(workflow if is_workflow else task)
+def test_a_step_in_a_thread_pool_knows_its_job(workflow, working):
+    @workflow
     def work():
         job = current_job()
         with ThreadPoolExecutor(3) as pool:
@@ -394,45 +390,43 @@ def test_a_direct_call_points_to_inline(task, workflow, is_workflow):
         work()
 
 
-def test_an_ordinary_task_warns_in_its_log(app, client, task, monkeypatch):
-    @task
+def test_a_lambda_that_blocks_parallel_steps_warns_in_the_log(app, client, workflow, monkeypatch):
+    @workflow
     async def work():
-        job = current_job()
-        with suppress(OSError):
-            await job.step("ship", throw, OSError())
-        await job.step("keys", lambda: {1: 2})
-        await job.step("slow", time.sleep, 0.02)
-        await job.restart()
+        job, has_run = current_job(), asyncio.Event()
+        await asyncio.gather(job.step("slow", lambda: time.sleep(0.02) or has_run.set()), job.step("other", has_run.wait))
 
-    monkeypatch.setattr("quorate._steps._BLOCKING_MAX", 0.01)
+    monkeypatch.setattr("quorate._workflow._BLOCKING_MAX", 0.01)
     with running(app.worker()):
-        assert "workflow=True" in (ended := work.add().wait(20)).error
-    assert (text := client.logs(ended.id)).count("workflow=True") == 3
-    assert all(it in text for it in ("error of step 'ship'", "without the key 1", "blocked the event loop"))
+        ended = work.add().wait(20)
+    assert "step 'slow' blocked the event loop" in client.logs(ended.id)
 
 
-def test_an_ordinary_failure_waits_for_running_steps(app, task):
-    calls = []
+def test_a_failure_waits_for_running_steps(app, workflow):
+    calls, errors = [], [ConnectionError()]
 
-    @task
+    async def flaky():
+        if errors:
+            raise errors.pop()
+
+    @workflow
     async def work():
         job = current_job()
         slow = job.step("slow", lambda: calls.append(1) or asyncio.sleep(0.2))
-        await asyncio.gather(slow, job.step("flaky", lambda: 1 / (job.attempt - 1)))
+        await asyncio.gather(slow, flaky())
 
     with running(app.worker()):
-        assert (work.add().wait(20).attempt, calls) == (2, [1])
+        assert (work.add().wait(20).state, calls) == ("completed", [1])
 
 
-@pytest.mark.parametrize("is_workflow", [False, True])
-def test_a_step_after_the_release_logs_an_error(app, client, task, workflow, caplog, is_workflow):
+def test_a_step_after_the_release_logs_an_error(app, client, workflow, caplog):
     async def ask(job):
         await asyncio.to_thread(until, lambda: job.is_settled)
         await job.step("send", int)
 
-    @(workflow if is_workflow else task)
+    @workflow
     async def work():
-        await asyncio.gather(current_job().wait_for("reply"), ask(current_job()))
+        await asyncio.gather(current_job().receive("reply", "reply"), ask(current_job()))
 
     added = work.add()
     with running(app.worker()):

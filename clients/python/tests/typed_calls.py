@@ -50,7 +50,7 @@ async def check_steps(job: quorate.Claimed, other: quorate.AsyncClaimed) -> int:
     assert_type(await other.step("a", download, "a"), bytes)
     assert_type(await other.step("a", send, "a"), int)
     assert_type(job.last_checkpoint(type=int), int | None)
-    assert_type(await other.wait_for("a", 1, type=list[str]), list[str])
+    assert_type((await other.receive("a", "a", 1, type=list[str])).value, list[str])
     job.step("a", send, 1)  # type: ignore[arg-type]
     with job:
         return 1

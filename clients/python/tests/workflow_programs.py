@@ -56,7 +56,7 @@ def article():
     except StepFailed:
         draft = job.step("fallback", lambda: f"draft {random.random()}")
     job.step("review", request, f"review {draft}")
-    job.wait_for("approval")
+    job.receive("approval", "approval")
     job.step("publish", request, f"publish {draft}")
 
 

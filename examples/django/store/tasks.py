@@ -31,7 +31,7 @@ def set_state(order_id: int, state: str) -> None:
     Order.objects.filter(pk=order_id).update(state=state)
 
 
-@task(workflow=True, strict=True)
+@task(workflow=True)
 def fulfil(order_id: int, items: list[str]) -> None:
     """Charge, have Go print the labels, wait for an approval, and ship or refund."""
     job, cents = quorate.current_job(), 100 * len(items)
@@ -42,7 +42,7 @@ def fulfil(order_id: int, items: list[str]) -> None:
     try:
         labels = list(job.gather("labels", children).results())
         job.step("ask", set_state, order_id, "awaiting approval")
-        job.wait_for("approval", timeout=86_400)
+        job.receive("approval", ["approval"], timeout=86_400)
         job.step("book", book_pickup, order_id)
     except (quorate.StepFailed, quorate.WaitTimedOut):  # These are saved, so every run gets them. `ChildFailed` is one, too.
         job.step("refund", post, "/payments", f"{job.id}/refund", order=order_id, cents=-cents)

@@ -30,10 +30,10 @@ def place(request: HttpRequest) -> JsonResponse:
 
 
 def approve(_: HttpRequest, id: int) -> JsonResponse:
-    """Let an order ship. Repeating the signal has no effect."""
+    """Let an order ship. Repeating the message has no effect."""
     if not Order.objects.filter(pk=id, state="awaiting approval").update(is_approved=True):
         return JsonResponse({"error": "the order isn't awaiting approval"}, status=409)
-    quorate.django.get_app().client.signal(Order.objects.get(pk=id).job, "approval", True)
+    quorate.django.get_app().client.send(Order.objects.get(pk=id).job, "approval", key="approval")
     return JsonResponse({})
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import nullcontext
 from copy import copy
@@ -14,6 +13,7 @@ from urllib.parse import quote
 from ._child_items import ChildItems
 from ._child_outcomes import AsyncChildren
 from ._clock import monotonic
+from ._path import is_changed
 from ._replay import Call, has_ended
 from ._values import ValueCodec
 from ._workflow import Workflow
@@ -24,20 +24,18 @@ async def gather(
     workflow: Workflow, name: str, items: ChildItems, timeout_ms: int | None = None, allow_failures: bool = False
 ) -> AsyncChildren[Any]:
     """Return a set's children once all of them have ended."""
+    # The job keeps its retries, so that a rollback heals it.
     mismatch = (
-        f"the items of {name!r} differ from those of an earlier run, so the results can't be matched with them. Restore the "
-        "earlier code. Or, if all children may run again and nothing was refunded, compute the "
-        f"items in a step, and run `{shlex.join(['queue', 'retry', workflow._job.id, '--from', name])}`"
+        f"the items of {name!r} differ from those of an earlier run, so the results can't be matched with them. "
+        "Restore the earlier code, and compute the items in a step"
     )
-    # A strict job keeps its retries, so that a rollback heals it.
-    stop = RuntimeError if workflow.is_strict else Refuse
 
     async def produce(call: Call) -> None:
         send = partial(_send_page, workflow, name, items)
         try:
             is_added = has_ended(call.value) or await workflow.scheduler.add_children(call, items.total, send)
         except IdConflict:
-            raise stop(mismatch) from None
+            raise RuntimeError(mismatch) from None
         if is_added:
             await workflow.scheduler.wait(inf if timeout_ms is None else monotonic() + timeout_ms / 1000, {}, call)
 
@@ -50,15 +48,17 @@ async def gather(
         raise error
     if not has_ended(over):
         wait.is_set = False
-        workflow._abort(stop(f"{name!r} was a signal in an earlier run: give the call or gather another name"))
+        workflow._abort(
+            RuntimeError(f"{name!r} was a sleep or receive in an earlier run: give the call or gather another name")
+        )
     children: AsyncChildren[Any] = AsyncChildren(name, _reader(workflow, name), items.codecs, over["value"])
     if (over["value"]["total"], over["value"].get("digest")) != (items.total, items.digest):
-        if workflow.is_strict:
-            workflow._abort(stop(mismatch))
+        if not is_changed(name, workflow.changed):
+            workflow._abort(RuntimeError(mismatch))
         workflow._warn(
             "items", f"the items of {name!r} differ from those of an earlier run, and only the earlier ones have run"
         )
-        children._mismatch = lambda: workflow._abort(stop(mismatch))
+        children._mismatch = lambda: workflow._abort(RuntimeError(mismatch))
     children._guard = partial(_ResultGuard, workflow, name)
     if not allow_failures:
         await children._raise_if_unsuccessful(await children.counts())
@@ -89,15 +89,13 @@ class _ResultGuard:
             self.workflow._abort(TypeError(f"the result of {child} doesn't match its task's return annotation: {error}"))
         if self.row.get("as_text"):
             text = f"{child} stored its result as text, because that wasn't JSON: return JSON, or annotate the task's result"
-            if self.workflow.is_strict:
-                self.workflow._abort(Refuse(text))
-            self.workflow._warn("text", text)
+            self.workflow._abort(Refuse(text))
         return result
 
 
 async def _send_page(workflow: Workflow, name: str, items: ChildItems, offset: int, is_empty: bool) -> int | None:
     """Return how many items the servers have, or `None` if they have no space."""
-    workflow.saves.announce()
+    workflow.calls.announce()
     response = await workflow.calls.write("/work/children", items.page(offset, is_empty=is_empty, name=name))
     # A set that was fully added with other items replays all the same.
     return None if response is None else items.total if response["added"] == response["total"] else response["added"]

@@ -3,21 +3,27 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import AbstractContextManager, contextmanager
+from contextvars import ContextVar
 from math import inf
-from typing import Any, NoReturn, Protocol
+from typing import Any, NoReturn, Protocol, TypeVar
 from urllib.parse import quote
 
 from ._clock import monotonic
+from ._io import run
 from ._json import encoded
 from ._logs import log_for
 from .errors import ApiError, NotFound, OutcomeUnknown, Refuse, StaleToken, Suspended, TooLarge, Unreachable
+
+T = TypeVar("T")
 
 #: The codes with which a cluster or a queue refuses to store more.
 NO_SPACE = ("memory_full", "disk_full", "queue_full")
 #: How a wait ends an attempt.
 WAITS = "was released to wait"
+#: The pause between two tries during a shortage, s.
+SHORTAGE_DELAY = 0.5
 #: The pause before a failed call is repeated, s.
 _RETRY_DELAY = 0.2
 #: A call that still fails after this long causes a warning, s.
@@ -26,16 +32,29 @@ _WARNING_DELAY = 3.0
 _REASON_TIMEOUT = 1.0
 #: The first and the longest interval between two checks of a condition, s.
 _POLL_MIN, _POLL_MAX = 0.001, 0.05
+#: Whether a job's calls block the current thread, even if the job belongs to an event loop.
+must_block: ContextVar[bool] = ContextVar("quorate_must_block", default=False)
+
+
+def run_here(call: Coroutine[Any, Any, T]) -> T:
+    """Make a job's call without its event loop."""
+    outer = must_block.set(True)
+    try:
+        return run(call)
+    finally:
+        must_block.reset(outer)
 
 
 class HeldJob(Protocol):
-    """What steps require of an `AsyncClaimed`."""
+    """What steps and checkpoints require of an `AsyncClaimed`."""
 
     id: str
     token: int
     lost: str | None
     is_settled: bool
     _is_draining: bool
+    _defers_saves: bool
+    _limit_at: float
     _failure: Exception | None
     _captures: bool
     _on_step_error: tuple[Callable[[str, BaseException], object], ...]
@@ -46,9 +65,6 @@ class HeldJob(Protocol):
     async def release(self, delay: float = 0, *, reason: str | None = None, unstarted: bool = False) -> None:
         """Requeue the job."""
 
-    @property
-    def _is_async(self) -> bool: ...
-    async def _lease_left(self) -> float: ...
     def _masked(self, text: str) -> str: ...
     def _pausing(self, end: dict[str, Any]) -> AbstractContextManager[None]: ...
     def _send(
@@ -68,9 +84,15 @@ class FencedCalls:
         self._head = encoded({"work_id": job.id, "token": job.token})[:-1] + b","
         self._lock = threading.Lock()
         self._in_flight, self._is_loss_deferred = 0, False
-        self._has_warned = False
+        self._has_warned = self._is_announced = False
         #: How one of these calls has ended the attempt, in words.
         self.end: str | None = None
+        #: Why the servers have stopped the workflow, if they have.
+        self.stop_reason: str | None = None
+        #: Whether this attempt has saved something new, so that its loss doesn't count.
+        self.has_advanced = False
+        #: Until when saves aren't tried again after a shortage.
+        self.shortage_until = 0.0
 
     def check(self) -> None:
         """Raise `Suspended` unless the job is still held."""
@@ -105,16 +127,36 @@ class FencedCalls:
         try:
             return await self._call("POST", path, body, keep_lease=keep_lease)
         except TooLarge as refusal:
-            await self.fail(str(refusal))
+            await self.cannot_save(str(refusal))
         except ApiError as refusal:
             if refusal.code not in NO_SPACE:
                 raise
         return None
 
-    async def fail(self, why: str) -> NoReturn:
+    async def save(self, path: str, fields: bytes, *, keep_lease: bool = False) -> dict[str, Any] | None:
+        """Do what `write` does, for a request with an outcome or a checkpoint."""
+        self.announce()
+        response = await self.write(path, fields, keep_lease=keep_lease)
+        if response is None:
+            if not self.shortage_until:
+                message = "job %s continues unsaved while the cluster is short of memory or disk"
+                log_for(self._job).warning(message, self._job.id)
+            self.shortage_until = monotonic() + SHORTAGE_DELAY
+        return response
+
+    def announce(self) -> None:
+        """Tell the heartbeat process that this attempt may make progress, so that its loss may be free."""
+        if not self._is_announced:
+            self._is_announced = True
+            self._job._announce_save()
+
+    async def cannot_save(self, why: str) -> NoReturn:
         """Fail the job for good, because each further attempt would stop at the same save."""
-        error = Refuse(f"the job can't save its work: {why}")
-        await self._finish("/work/fail", {"error": str(error), "retry": False}, "has failed", error)
+        await self.fail(Refuse(f"the job can't save its work: {why}"))
+
+    async def fail(self, error: Refuse) -> NoReturn:
+        """Fail the job without a retry."""
+        await self._finish("/work/fail", {"error": str(error), "retry": False}, f"has failed: {error}", error)
 
     async def release(self, **fields: Any) -> NoReturn:
         """Requeue the job without using an attempt."""
@@ -155,6 +197,10 @@ class FencedCalls:
                 response = await self._send_with_retries(method, path, body)
                 if response.get("status") == "waiting" and not keep_lease:
                     self.suspend(WAITS)
+                if response.get("status") == "stopped":
+                    self.stop_reason = response["reason"]
+                    log_for(self._job).warning("job %s has stopped: %s", self._job.id, self.stop_reason)
+                    self.suspend("has stopped")
         except (StaleToken, NotFound) as refusal:
             await self.until(lambda: False, monotonic() + _REASON_TIMEOUT)
             if isinstance(refusal, StaleToken) or self._is_loss_deferred:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import builtins
+import json
 import time
 from asyncio import AbstractEventLoop
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
@@ -11,28 +12,31 @@ from contextlib import contextmanager, nullcontext, suppress
 from contextvars import Context
 from datetime import datetime
 from functools import cached_property, lru_cache, partial
+from math import inf
 from types import TracebackType
 from typing import Any, NoReturn, ParamSpec, Protocol, Self, TypeVar, overload
 
 from . import _child_calls
+from ._checkpoints import Checkpoints
 from ._child_items import ChildItems
 from ._child_outcomes import AsyncChildren
 from ._clock import monotonic
 from ._context import running_job
 from ._failure_hooks import HookThread
 from ._failures import as_text, described, failure, is_refusal
+from ._fenced_calls import FencedCalls, must_block, run_here
 from ._heartbeat import BUSY
 from ._ids import new_id
 from ._io import IOBackend
 from ._json import encoded
 from ._leases import Leases
-from ._logs import log, log_failure
+from ._logs import log, log_failure, log_for
 from ._options import checks_options, points_to, warn_ignored
 from ._results import with_note
-from ._saved_values import loaded, loaded_message
+from ._saved_values import dumped, loaded, loaded_message
 from ._servers import Settings
 from ._step_options import AsyncStepOptions
-from ._steps import Steps, check_name, is_suspension
+from ._steps import check_name, is_suspension
 from ._threads import SerialThread
 from ._tracing import Tracer
 from ._workflow import Workflow
@@ -87,6 +91,8 @@ class ClientProtocol(Protocol):
     def _send_children(self, method: str, path: str, body: bytes) -> Awaitable[dict[str, Any]]: ...
 
     def _complete(self, end: bytes) -> Awaitable[None]: ...
+
+    def _blocking(self) -> ClientProtocol: ...
 
 
 def check_progress(progress: Any) -> None:
@@ -173,11 +179,15 @@ class AsyncClaimed:
     _hook_thread: HookThread | None = None
     #: Also set by integrations: the listeners for the errors of a workflow's steps.
     _on_step_error: tuple[Callable[[str, BaseException], object], ...] = ()
-    #: Made by its first step, checkpoint or wait.
-    _steps: Steps | None = None
-    #: The same object, if the job is a workflow.
+    #: Made by a workflow, or by the first use of a checkpoint.
+    _calls: FencedCalls | None = None
+    _checkpoints: Checkpoints | None = None
     _workflow: Workflow | None = None
-    #: Whether `inline()` only replays the function, to compare its result.
+    #: Whether a step's value may be saved later, and the earliest time at which the job may reach its time limit.
+    _defers_saves, _limit_at = True, inf
+    #: For the job of a worker: the worker's client for threads.
+    _thread_client: ClientProtocol | None = None
+    #: Whether `inline()` only runs the function as a check, so that the run has no listeners.
     _is_replay_check = False
     #: Whether its next step or checkpoint releases it, because its worker is stopping.
     _is_draining = False
@@ -233,8 +243,6 @@ class AsyncClaimed:
         Each of `then` has a `payload` and the options of `add`. Raises `StaleToken` when the job was lost. If a queue has no
         room for `then`, it raises `QueueFull`, after releasing a job that has several attempts and is under a day old.
         """
-        if error := self._wait_error():
-            raise error
         if self._workflow is not None:
             await self._workflow.before_end(is_failure=False)
         if self._check is not None:
@@ -278,7 +286,7 @@ class AsyncClaimed:
     @property
     def _attempts_used(self) -> int:
         """A workflow's attempts count from its last new outcome."""
-        return 1 if self._workflow is not None and self._workflow.saves.has_advanced else self.attempt
+        return 1 if self._workflow is not None and self._workflow.calls.has_advanced else self.attempt
 
     async def release(
         self, delay: Seconds = 0, *, pause_share: Seconds | None = None, reason: str | None = None, unstarted: bool = False
@@ -319,16 +327,18 @@ class AsyncClaimed:
     @overload
     async def step(self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T: ...
     async def step(self, name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
-        """Call a function and save its result. Later attempts get that result without the call.
+        """In a workflow, call a function and save its result. Later runs get that result without the call.
 
         The return annotation converts the result, as for a task. If the worker dies before the save, the function runs again.
-        A workflow retries a step that raises, and then raises `StepFailed`.
+        A step that raises is retried, and then raises `StepFailed`.
         """
-        return await self._use_steps().step(name, partial(function, *args, **kwargs), is_async=True)
+        return await self._use_workflow("step").step(name, partial(function, *args, **kwargs), is_async=True)
 
     async def checkpoint(self, value: Any) -> None:
         """Save how far the job is, in place of its last checkpoint: JSON, a dataclass or a model, of up to 256 KiB."""
-        await self._use_steps().checkpoint(value)
+        if self._workflow is not None:  # The next run would start from another state.
+            self._refuse("a workflow can't save a checkpoint: use `job.restart(state)`, or a task without `workflow=True`")
+        await self._use_checkpoints().save(dumped(value))
 
     @overload
     async def last_checkpoint(self) -> Any: ...
@@ -336,33 +346,22 @@ class AsyncClaimed:
     async def last_checkpoint(self, *, type: builtins.type[T]) -> T | None: ...
     async def last_checkpoint(self, *, type: Any = None) -> Any:
         """Return the last checkpoint, as JSON or converted to `type`; `None` if there is none."""
-        return await self._use_steps().last_checkpoint(type)
+        text = await self._use_checkpoints().last() if self._workflow is None else self._workflow.last_checkpoint()
+        value = json.loads(text)
+        return None if value is None else loaded(value, type)
 
     def sleep(self, name: str, duration: Seconds | datetime) -> Coroutine[Any, Any, None]:
-        """Release the job for this long, or until this time. Its function then starts again, and passes this call."""
-        return self._use_steps().track(name, partial(self._sleep, name, duration))
+        """Release a workflow for this long, or until this time. Its function then starts again, and passes this call."""
+        return self._use_workflow("sleep").track(name, partial(self._sleep, name, duration))
 
     async def _sleep(self, name: str, duration: Seconds | datetime) -> None:
         if isinstance(duration, datetime):
             duration = since_epoch("duration", duration) / 1000 - time.time()
-        await self._use_steps().wait(name, milliseconds("duration", duration), sleep=True)
+        await self._use_workflow("sleep").wait(name, milliseconds("duration", duration), sleep=True)
 
-    @overload
-    def wait_for(self, name: str, timeout: Seconds | None = None) -> Coroutine[Any, Any, Any]: ...
-    @overload
-    def wait_for(self, name: str, timeout: Seconds | None = None, *, type: builtins.type[T]) -> Coroutine[Any, Any, T]: ...
-    def wait_for(self, name: str, timeout: Seconds | None = None, *, type: Any = None) -> Coroutine[Any, Any, Any]:
-        """Return a signal's value, as JSON or converted to `type`. Raises `WaitTimedOut`.
-
-        Until the signal comes, the job is released. Its function then starts again.
-        """
-        return self._use_steps().track(name, partial(self._wait_for, name, timeout, type))
-
-    async def _wait_for(self, name: str, timeout: Seconds | None, type: Any, **fields: Any) -> Any:
-        over = await self._use_steps().wait(name, None if timeout is None else milliseconds("timeout", timeout), **fields)
-        if over["status"] == "timed_out":
-            raise WaitTimedOut(f"timed out waiting for the {'message for' if fields else 'signal'} {name!r}")
-        return loaded(over["value"], type)
+    def wait_for(self, name: str, *_args: object, **_options: object) -> NoReturn:
+        """Fail the job, because `receive` has replaced this method. An `AttributeError` could be caught."""
+        self._refuse(f"`job.wait_for` was removed: use `job.receive({name!r}, [{name!r}]).value`, with `workflow=True`")
 
     @checks_options
     def options(self, *, max_attempts: int | None = None, result: bool = True) -> AsyncStepOptions:
@@ -386,10 +385,12 @@ class AsyncClaimed:
     def receive(
         self, name: str, topics: str | Sequence[str], timeout: Seconds | None = None, *, close: bool = False, type: Any = None
     ) -> Coroutine[Any, Any, Message[Any]]:
-        """Return a workflow's oldest message of these topics, and wait for one like `wait_for`. Raises `WaitTimedOut`.
+        """Return a workflow's oldest message of these topics. Raises `WaitTimedOut`.
 
+        Until a message comes, the job is released. Its function then starts again.
         With `close`, a timeout makes the job reject further messages, so it can end without losing any.
         """
+        workflow = self._use_workflow("receive")
         topics = [topics] if isinstance(topics, str) else list(topics)
         if not 1 <= len(topics) <= _TOPICS_MAX:
             raise ValueError(f"topics must have 1 to {_TOPICS_MAX} names, got {len(topics)}")
@@ -397,10 +398,13 @@ class AsyncClaimed:
             check_name("topic", topic)
 
         async def receive() -> Message[Any]:
-            message = await self._wait_for(name, timeout, None, topics=topics, close=close)
-            return Message(message["topic"], loaded_message(name, message, type))
+            timeout_ms = None if timeout is None else milliseconds("timeout", timeout)
+            over = await workflow.wait(name, timeout_ms, topics=topics, close=close)
+            if over["status"] == "timed_out":
+                raise WaitTimedOut(f"timed out waiting for the message for {name!r}")
+            return Message(over["value"]["topic"], loaded_message(name, over["value"], type))
 
-        return self._use_workflow("receive").track(name, receive)
+        return workflow.track(name, receive)
 
     @overload
     def call(self, name: str, task: DescribesJobs[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, T]: ...
@@ -450,29 +454,42 @@ class AsyncClaimed:
         """How often this workflow has restarted. An idempotency key must include it."""
         return 0 if self._workflow is None else self._workflow.restarts
 
-    def _begin_workflow(self, *, is_strict: bool) -> Workflow:
+    def _begin_workflow(self, changed: tuple[str, ...]) -> Workflow:
         """Apply the rules of workflows to this attempt."""
-        self._steps = self._workflow = Workflow(self, is_strict=is_strict)
+        self._workflow = Workflow(self, self._use_calls(), changed)
         # Only a plain function notices a call without `await`. The method stays `async` for programs that inspect or mock it.
         vars(self)["step"] = self.options().step
         return self._workflow
 
     def _use_workflow(self, method: str) -> Workflow:
         if self._workflow is None:
-            raise Refuse(f"`job.{method}` requires a workflow: set `workflow=True` on the task or the worker")
+            self._refuse(f"`job.{method}` requires a workflow: set `workflow=True` on the task or the worker")
         return self._workflow
 
-    def _wait_error(self) -> RuntimeError | None:
-        """Return the error of a wait that prevents the job's completion."""
-        return None if self._steps is None or self.is_settled else self._steps.waits.error(is_ending=True)
+    def _refuse(self, mistake: str) -> NoReturn:
+        """Fail the job, and unwind its function. A catchable error could lead to another branch."""
+        if self._workflow is not None:
+            self._workflow._abort(Refuse(mistake))
+        if not self._has_function:  # No worker logs the failure, and a `with` block absorbs the suspension.
+            log_for(self).error("job %s fails: %s", self.id, mistake)
+        run_here(self._use_calls().fail(Refuse(mistake)))
 
-    def _use_steps(self) -> Steps:
-        # `setdefault` is atomic, and several threads may start their first steps at once.
-        steps: Steps = self._steps or vars(self).setdefault("_steps", Steps(self))
-        return steps
+    def _use_calls(self) -> FencedCalls:
+        # `setdefault` is atomic, and several threads may make their first calls at once.
+        calls: FencedCalls = self._calls or vars(self).setdefault("_calls", FencedCalls(self))
+        return calls
+
+    def _use_checkpoints(self) -> Checkpoints:
+        checkpoints: Checkpoints = self._checkpoints or vars(self).setdefault(
+            "_checkpoints", Checkpoints(self, self._use_calls())
+        )
+        return checkpoints
+
+    def _fenced_client(self) -> ClientProtocol:
+        return (self._thread_client or self._client._blocking()) if must_block.get() else self._client
 
     def _send(self, method: str, path: str, body: bytes, on_retry: Callable[[object], None], /) -> Awaitable[dict[str, Any]]:
-        return self._client._send_fenced(method, path, body, on_retry)
+        return self._fenced_client()._send_fenced(method, path, body, on_retry)
 
     @property
     def _is_async(self) -> bool:
@@ -484,16 +501,7 @@ class AsyncClaimed:
         return self._loop is not None
 
     def _pause(self, seconds: float) -> Awaitable[None]:
-        return self._client._io.sleep(seconds)
-
-    async def _lease_left(self) -> float:
-        """Extend the lease, which ends at the job's time limit at the latest. Returns its seconds, or 0 if that fails."""
-        body = encoded({"items": [{"work_id": self.id, "token": self.token}]})
-        try:
-            response = await self._send("POST", "/work/heartbeat", body, lambda _: None)
-        except QuorateError:
-            return 0
-        return float(response["items"][0].get("lease_expires_in_ms") or 0) / 1000
+        return self._fenced_client()._io.sleep(seconds)
 
     def _announce_save(self) -> None:
         if self._max_attempts != 1:
@@ -502,10 +510,10 @@ class AsyncClaimed:
     @property
     def _resumes(self) -> bool:
         """Whether the attempt is over, but doesn't count: it was released for a wait or a drain, or lost after a new save."""
-        if self._steps is None or self._failure is not None or self._has_timed_out:
+        if self._calls is None or self._failure is not None or self._has_timed_out:
             return False
         is_lost = self.lost in ("lost", "expired") and self._max_attempts != 1
-        return self._steps.calls.end is not None or (is_lost and self._steps.saves.has_advanced)
+        return self._calls.end is not None or (is_lost and self._calls.has_advanced)
 
     async def _note(self, note: dict[str, str]) -> None:
         """Say in the job's progress that its result is changed, before the job ends. Nothing here fails the job."""
@@ -598,7 +606,7 @@ class AsyncClaimed:
     def _lose(self, why: str, at_limit: bool) -> None:
         if why == "lost" and not at_limit:
             self._is_reported_lost = True
-            if self._is_ending or self.is_settled or (self._steps is not None and self._steps.calls.defers_loss()):
+            if self._is_ending or self.is_settled or (self._calls is not None and self._calls.defers_loss()):
                 return
         self._has_timed_out, self.lost = at_limit, why
         if at_limit:
@@ -624,15 +632,10 @@ class AsyncClaimed:
         """End the job as its block ended, unless that has done so itself. Returns whether the block absorbs the error."""
         if self.is_settled or self.lost is not None:
             # A worker's function must unwind to its end.
-            return self._steps is not None and is_suspension(error) and running_job() is not self
+            return self._calls is not None and is_suspension(error) and running_job() is not self
         if error is None:
-            if mistake := self._wait_error():
-                await self.fail(**failure(mistake, self._masked))
-                raise mistake
             await self.complete()
         elif isinstance(error, Exception):
-            if self._steps is not None:
-                await self._steps.before_failure()
             await self.fail(**failure(error, self._masked))
         else:
             # Ctrl-C, or the end of the program or the task: no time to wait.
@@ -645,7 +648,7 @@ class AsyncClaimed:
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None
     ) -> bool | None:
-        """End the job: completed, or failed with the error of the block, which goes on. A wait only leaves the block."""
+        """End the job: completed, or failed with the error of the block, which goes on. A suspension only leaves the block."""
         return await self._end_with(error)
 
     def __repr__(self) -> str:

@@ -32,6 +32,7 @@ from ._inline_saves import InlineSaves
 from ._io import has_loop
 from ._json import encoded
 from ._pins import TrustStore
+from ._replay import failed_steps
 from ._results import cut, with_note
 from ._servers import Settings
 from ._steps import is_suspension
@@ -40,7 +41,7 @@ from ._token import AccessToken
 from ._validation import RESULT_MAX, invalid, validated
 from .aio import AsyncClient
 from .client import Claimed
-from .errors import ChildFailed, IdConflict, JobEnded, NotFound, QuorateError, TooLarge, WrongState
+from .errors import ChildFailed, IdConflict, JobEnded, NotFound, QuorateError, TooLarge, WaitTimedOut, WrongState
 from .jobs import Job, JobOptions, Seconds, as_sent, milliseconds
 from .saved import Saved
 
@@ -78,13 +79,15 @@ class InlineClient(AsyncClient):
         on_failure: Callable[[Job, BaseException], None],
         *,
         run: bool,
-        signals: Mapping[str, Any],
         messages: Sequence[tuple[str, Any]],
+        previous: Mapping[str, Callable[[Any], Any]],
     ) -> None:
         self._set_up(Settings((), AccessToken(""), TrustStore.of(None), 30.0, 3.0), None)
         self._function_for, self._on_failure, self._runs = function_for, on_failure, run
+        #: The functions from before a deploy, by type.
+        self._previous = previous
         self._jobs: dict[str, Job] = {}
-        self._saves: dict[str, InlineSaves] = defaultdict(lambda: InlineSaves(signals, messages))
+        self._saves: dict[str, InlineSaves] = defaultdict(lambda: InlineSaves(messages))
         #: What a repeated add must match, by id.
         self._contents: dict[str, dict[str, Any]] = {}
         #: The jobs that wait for their dependencies, each with its depth.
@@ -142,7 +145,7 @@ class InlineClient(AsyncClient):
             if is_batch:
                 await self._start(self._jobs[parent])
             else:
-                saves.signal(name, await self._run_children(children, *_chain_of_caller()) | {"digest": children.digest})
+                saves.end_set(name, await self._run_children(children, *_chain_of_caller()) | {"digest": children.digest})
         return {"total": children.total, "added": len(children.ids)}
 
     async def _run_children(self, children: InlineSet, chain: _Chain, depth: int) -> dict[str, int]:
@@ -197,6 +200,8 @@ class InlineClient(AsyncClient):
         _change_recursion_limit(_FRAMES_PER_JOB)
         try:
             with _time_stopped():
+                if job.type in self._previous:
+                    await self._run_previous(raw, chain, depth)
                 self._jobs[job.id] = await (self._run_batch if job.type == BATCH_TYPE else self._try)(raw, chain, depth)
         except Exception as error:
             if isinstance(error, RecursionError) and depth > _DEPTH_MAX // 10:
@@ -234,9 +239,10 @@ class InlineClient(AsyncClient):
         """Return a job that was added."""
         return self._jobs.get(id)
 
-    async def signal(self, id: str, name: str, value: Any = None) -> None:
-        """Store a signal for a job's later wait."""
-        self._saves_of(id).signal(name, value)
+    async def wake(self, id: str, name: str) -> None:
+        """Raise `WrongState`, because sleeps pass at once."""
+        self._saves_of(id)
+        raise WrongState(409, {"error": f"job {id} isn't in the sleep {name!r}", "code": "wrong_state"})
 
     async def send(self, id: str, topic: str, value: Any = None, *, key: str | None = None) -> bool:
         """Store a message for a job's later `receive`."""
@@ -265,46 +271,56 @@ class InlineClient(AsyncClient):
             raise QuorateError(f"job {id} can't end: it waits for the caller, or `inline(run=False)` has only recorded it")
         return job
 
-    async def _try(self, raw: Mapping[str, Any], chain: _Chain, depth: int) -> Job:
+    async def _run_previous(self, raw: Mapping[str, Any], chain: _Chain, depth: int) -> None:
+        """Give a job the history of its function from before a deploy. That function may end with a saved failure."""
+        try:
+            await self._try(raw, chain, depth, self._previous[raw["work_type"]])
+        except Exception as error:
+            if not (isinstance(error, WaitTimedOut) or any(failed_steps(error))):
+                raise
+
+    async def _try(
+        self, raw: Mapping[str, Any], chain: _Chain, depth: int, previous: Callable[[Any], Any] | None = None
+    ) -> Job:
+        on_failure = self._on_failure if previous is None else lambda _job, _error: None
         attempt, snoozes, limit = 1, 0, raw.get("run_max_ms", inf) / 1000
         replay = ReplayCheck(raw["work_type"])
         while snoozes < _SNOOZES_MAX:
             job = InlineJob(self, {**json.loads(encoded(raw)), "state": "claimed", "attempt": attempt})
             job._progress = job._raw.get("progress")
             job.ends_at, job.chain, job.depth = monotonic() + limit, chain, depth
-            job._is_replay_check = replay.result is not None
+            is_check = replay.result is not None
+            job._is_replay_check = is_check or previous is not None
             try:
-                text = encoded(result := await self._call_until_suspended(job))
-                if mistake := job._wait_error():
-                    raise mistake
+                text = encoded(result := await self._call_until_suspended(job, previous or self._function_for(job)))
                 if job.is_late:
                     raise TimeoutError(f"{job.type}: the time limit of {limit:g} s (`run_max`) was reached")
                 if job._workflow is not None and job._failure is None:
                     replay.compare(job._workflow, None if job.is_settled else text)
-                    if job._workflow.calls.end == WAITS or not (job.is_settled or job._is_replay_check):
+                    if job._workflow.calls.end == WAITS or not (job.is_settled or is_check):
                         raw, attempt = {**raw, "progress": job._progress}, job._attempts_used
                         continue
                 if not job.is_snoozed and (job._failure is None or job._is_final(job._failure)):
                     if job._failure is not None:
-                        self._on_failure(job.job, job._failure)
+                        on_failure(job.job, job._failure)
                     end = {"state": "completed", "result": json.loads(text) if len(text) <= RESULT_MAX else cut(result)}
                     return Job.of({**raw, **end, **job.end, "attempt": attempt, "progress": job._progress})
             except ReplayError:
                 raise
             except Exception as error:
-                if job._is_replay_check:
+                if is_check:
                     raise replay.changed_result(f"raised {error!r:.200}") from error
                 if chain.is_endless or (job._is_final(error) and not job.is_snoozed):
-                    self._on_failure(job.job, error)
+                    on_failure(job.job, error)
                     raise
             raw = {**raw, "progress": job._progress}
             snoozes += job.is_snoozed
             attempt = job._attempts_used + (not job.is_snoozed)
         raise chain.abort(f"{raw['work_type']} seems to be in an endless loop, after {snoozes} snoozes or restarts")
 
-    async def _call_until_suspended(self, job: InlineJob) -> Any:
+    async def _call_until_suspended(self, job: InlineJob, function: Callable[[Any], Any]) -> Any:
         try:
-            return await self._call(job)
+            return await self._call(job, function)
         except BaseException as error:
             if not is_suspension(error):
                 raise
@@ -312,24 +328,16 @@ class InlineClient(AsyncClient):
             raise job._failure
         return None
 
-    async def _call(self, job: InlineJob) -> Any:
-        function = self._function_for(job)
+    async def _call(self, job: InlineJob, function: Callable[[Any], Any]) -> Any:
         is_async = inspect.iscoroutinefunction(function)
         # What the job sets stays within it.
         context = copy_context()
         context.run(_current.set, job if is_async else Claimed(job))
         if is_async:
-
-            async def checked(job: InlineJob) -> Any:
-                result = await function(job)
-                if mistake := job._wait_error():  # Before the loop finishes or cancels a forgotten wait.
-                    raise mistake
-                return result
-
             job._client = self._for_event_loop()
             if self._io.by_loop:
-                return await asyncio.create_task(_within_limit(checked, job), context=context)
-            return context.run(finish, lambda: _within_limit(checked, job))
+                return await asyncio.create_task(_within_limit(function, job), context=context)
+            return context.run(finish, lambda: _within_limit(function, job))
         job._client = self._blocking()
         if self._io.by_loop and has_django():
             # Django refuses queries in the thread of an event loop.
@@ -420,7 +428,7 @@ class InlineJob(AsyncClaimed):
     chain: _Chain
     #: How many jobs are above it in its chain, and whether its function has released it.
     depth, is_snoozed = 0, False
-    _has_function = True
+    _has_function, _defers_saves = True, False
 
     @property
     def is_late(self) -> bool:
@@ -429,8 +437,6 @@ class InlineJob(AsyncClaimed):
 
     async def complete(self, result: Any = None, *, then: Iterable[Mapping[str, Any]] = ()) -> None:
         """End the job, and do those that follow from it."""
-        if error := self._wait_error():
-            raise error
         if self._workflow is not None:
             await self._workflow.before_end(is_failure=False)
         if self._check is not None:
@@ -461,17 +467,17 @@ class InlineJob(AsyncClaimed):
         if path.startswith("/work/children"):
             return await self._client._send_children(method, path, body)
         saves = cast(InlineClient, self._client)._saves[self.id]
+        step_attempts = self._max_attempts or 3
         if method == "GET":
-            return saves.read() | {"step_attempts": self._max_attempts or 3}
+            return saves.read() | {"step_attempts": step_attempts}
+        if path == "/work/proceed":
+            return saves.proceed(json.loads(body), step_attempts)
         if path == "/work/restart":
             saves.restart(json.loads(body)["value"])
         if path in ("/work/fail", "/work/release", "/work/restart"):
             await self._end(path, json.loads(body))
             return {}
         return (saves.save if path == "/work/save" else saves.wait)(json.loads(body))
-
-    async def _lease_left(self) -> float:
-        return self.ends_at - monotonic()
 
     def _announce_save(self) -> None:
         pass  # It has no lease.

@@ -11,10 +11,6 @@ from .errors import QuorateError
 class ReplayError(QuorateError):
     """A run of a workflow differs from the previous run."""
 
-    def __init__(self, type: str, before: str, now: str) -> None:
-        advice = "move whatever can change, such as the time, a random value or a query, into a step"
-        super().__init__(f"the workflow {type} isn't deterministic: one run {before}, but its replay {now}; {advice}")
-
 
 class ReplayCheck:
     """The last run of one job."""
@@ -35,11 +31,17 @@ class ReplayCheck:
             now = sorted(now, key=lambda it: positions.get(it, len(before)))
         for old, new in zip_longest(before, now if self.result else now[: len(before)], fillvalue="made no further call"):
             if old != new:
-                raise ReplayError(self._type, old, new)
+                raise self._difference(old, new)
+        if run.calls.stop_reason is not None:
+            raise ReplayError(f"the workflow {self._type} has stopped: {run.calls.stop_reason}")
         if self.result not in (None, result):
             raise self.changed_result(f"returned {result.decode():.200}" if result else "didn't return")
         self.result = result
 
     def changed_result(self, now: str) -> ReplayError:
         """Return the error for a replay that doesn't confirm the result."""
-        return ReplayError(self._type, f"returned {(self.result or b'').decode():.200}", now)
+        return self._difference(f"returned {(self.result or b'').decode():.200}", now)
+
+    def _difference(self, before: str, now: str) -> ReplayError:
+        advice = "move whatever can change, such as the time, a random value or a query, into a step"
+        return ReplayError(f"the workflow {self._type} isn't deterministic: one run {before}, but its replay {now}; {advice}")

@@ -1,29 +1,30 @@
-"""Stores a job's steps, checkpoint, signals and messages within `App.inline`, as a server does."""
+"""Stores a job's steps, checkpoint, waits and messages within `App.inline`, as a server does."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from copy import deepcopy
 from typing import Any
 
 from ._inline_children import InlineSet
 from ._json import encoded
-from ._saved_values import dumped
+from ._path import is_changed
 from ._steps import check_name
 from ._strict_values import strictly_dumped
-from .errors import IdConflict, QuorateError, TooLarge, WrongState
+from .errors import QuorateError, TooLarge, WrongState
 
 _NAMES_MAX, _BYTES_MAX = 1000, 1 << 20
 
 
 class InlineSaves:
-    """The values of one job. Its waits get `signals`, or time out at once."""
+    """The values of one job. Its waits get a message, or time out at once."""
 
-    def __init__(self, signals: Mapping[str, Any], messages: Sequence[tuple[str, Any]]) -> None:
-        self._signals = signals
+    def __init__(self, messages: Sequence[tuple[str, Any]]) -> None:
         self._saved: dict[str, Any] = {"steps": {}, "waits": {}, "checkpoint": None, "number": 0}
         self._saved |= {"errors": {}, "order": [], "restarts": 0}
+        #: The steps that have begun, and have saved nothing since.
+        self._started: dict[str, None] = {}
         self._sizes: dict[tuple[str, str], int] = {("checkpoint", ""): 0}
         self._mailbox: list[dict[str, Any]] = []
         self._is_closed = False
@@ -36,10 +37,38 @@ class InlineSaves:
 
     def read(self) -> dict[str, Any]:
         """Respond to `GET /work/saved`."""
-        return dict(json.loads(encoded(self._saved)))
+        return dict(json.loads(encoded(self._saved))) | {"started": list(self._started)}
+
+    def proceed(self, request: dict[str, Any], step_attempts: int) -> dict[str, Any]:
+        """Respond to `POST /work/proceed`."""
+        step, changed = request.get("step"), request.get("changed", ())
+        call = ("wait", request["wait"]) if "wait" in request else ("step", step)
+        begun = self._begun()
+        called = set(begun) if request.get("caught_up") else {(kind, name) for kind, name in request["called"]}
+        missed = next((name for kind, name in begun if (kind, name) not in called and not is_changed(name, changed)), None)
+
+        reason = None
+        if missed is not None and call not in begun and not (call[1] and is_changed(call[1], changed)):
+            doing = f"start {call[1]!r}" if call[1] else "end"
+            advice = "Restore the code that called it, or list the added and removed steps in `changed`"
+            reason = f"it can't {doing}, because an earlier run called {missed!r} and this one hasn't. {advice}"
+        elif step in self._started and request.get("max_attempts", step_attempts) == 1:
+            reason = f"step {step} was interrupted, and has only one attempt"
+        elif step is not None:
+            self._started[step] = None
+
+        status = "allowed" if reason is None else "held" if request.get("keep_lease") else "stopped"
+        return {"status": status, "caught_up": missed is None, "reason": reason}
+
+    def _begun(self) -> list[tuple[str, str]]:
+        """Return the calls that every run must repeat."""
+        steps = [*self._saved["steps"], *self._saved["errors"], *self._started]
+        receives = [name for name, it in self._saved["waits"].items() if it["status"] == "signalled"]
+        return [*(("step", it) for it in steps), *(("wait", it) for it in (*self.sets, *receives))]
 
     def save(self, request: dict[str, Any]) -> dict[str, Any]:
         """Respond to `POST /work/save`."""
+        self._started.pop(request.get("step", ""), None)
         if error := request.get("error"):
             self._count("step", request["step"], error["message"])
             self._saved["errors"][request["step"]] = error if error["final"] else error | {"retry_in_ms": 0}
@@ -65,31 +94,23 @@ class InlineSaves:
             if message := next((it for it in self._mailbox if it["topic"] in topics), None):
                 self._mailbox.remove(message)
                 self._end_wait(name, "signalled", message)
-            elif name in self._signals and not topics:
-                self.signal(name, self._signals[name])
             elif is_poll and request.get("timeout_ms") != 0:
                 return {"status": "waiting"}  # Time is skipped only while no step runs.
             elif "timeout_ms" in request:
                 self._is_closed |= request.get("close", False)
                 self._end_wait(name, "timed_out", None)
-            elif topics:
-                raise QuorateError(f"the job would wait forever: supply a message with `inline(messages=[({topics[0]!r}, …)])`")
             else:
-                raise QuorateError(f"the job would wait forever: supply its signal with `inline(signals={{{name!r}: …}})`")
+                raise QuorateError(f"the job would wait forever: supply a message with `inline(messages=[({topics[0]!r}, …)])`")
         self._saved["order"].append(("wait", name))
-        # A workflow is suspended all the same, so that the test replays it.
-        return {"status": "waiting"} if request.get("workflow") and not is_poll else dict(deepcopy(self._saved["waits"][name]))
+        # The job is suspended all the same, so that the test replays it.
+        return dict(deepcopy(self._saved["waits"][name])) if is_poll else {"status": "waiting"}
 
     def restart(self, state: Any) -> None:
         """Respond to `POST /work/restart`."""
         saved, self._is_closed = self._saved, False
-        unread = {
-            name: it for name, it in saved["waits"].items() if not (("wait", name) in saved["order"] or name in self.sets)
-        }
-        self.sets = {}
-        saved |= {"steps": {}, "errors": {}, "order": [], "waits": unread}
+        self.sets, self._started, self._sizes = {}, {}, {}
+        saved |= {"steps": {}, "errors": {}, "order": [], "waits": {}}
         saved |= {"checkpoint": state, "number": saved["number"] + 1, "restarts": saved["restarts"] + 1}
-        self._sizes = {("wait", name): self._sizes["wait", name] for name in unread}
         self._count("checkpoint", "", state)
 
     def send(self, topic: str, value: Any, key: str | None) -> bool:
@@ -104,15 +125,9 @@ class InlineSaves:
             self.keys.add(key)
         return True
 
-    def signal(self, name: str, value: Any) -> None:
-        """Store a signal."""
-        value = json.loads(dumped(value))
-        if (known := self._saved["waits"].get(name)) is None:
-            self._end_wait(name, "signalled", value)
-        elif known["status"] == "timed_out":
-            raise WrongState(409, {"error": f"the wait for {name!r} has timed out", "code": "wrong_state"})
-        elif known["value"] != value:
-            raise IdConflict(409, {"error": f"the job has the signal {name!r} with another value", "code": "id_conflict"})
+    def end_set(self, name: str, counts: dict[str, Any]) -> None:
+        """Store the final counts of a child set, for its wait."""
+        self._end_wait(name, "signalled", counts)
 
     def _end_wait(self, name: str, status: str, value: Any) -> None:
         self._count("wait", name, value)
@@ -121,5 +136,5 @@ class InlineSaves:
     def _count(self, kind: str, name: str, value: Any) -> None:
         self._sizes[kind, name] = len(encoded(value))
         if len(self._sizes) - 1 > _NAMES_MAX or sum(self._sizes.values()) > _BYTES_MAX:
-            error = f"a job has at most {_NAMES_MAX} steps, sleeps and signals, and {_BYTES_MAX} bytes of values"
+            error = f"a job has at most {_NAMES_MAX} steps and waits, and {_BYTES_MAX} bytes of values"
             raise TooLarge(413, {"error": error, "code": "payload_too_large"})

@@ -286,10 +286,10 @@ class _ChildRun(_WorkerRun):
             if is_overdue:
                 self._status_pipe.send(("is_overdue", True))
 
-    async def _call(self, job: AsyncClaimed, begun: float) -> tuple[Any, BaseException | None] | None:
+    async def _call(self, job: AsyncClaimed) -> tuple[Any, BaseException | None] | None:
         self._running_jobs.add(job)
         try:
-            outcome = await super()._call(job, begun)
+            outcome = await super()._call(job)
         finally:
             self._running_jobs.remove(job.token)
         if outcome is not None and not self._has_finished_job:

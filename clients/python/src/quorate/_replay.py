@@ -62,25 +62,23 @@ class History:
         self._uncalled = {(kind, name): position for position, (kind, name) in enumerate(saved["order"])}
         self._length = len(self._uncalled)
         sets = (("wait", name) for name, it in saved["waits"].items() if "children" in it or has_ended(it))
-        #: The saved steps and sets that the run hasn't called. A strict run must also call the waits.
-        self.unused = dict.fromkeys(
-            [*(("step", it) for it in (*saved["steps"], *saved["errors"], *saved.get("started", ()))), *sets]
-        )
-        optional = {(kind, name) for kind, name in saved.get("optional", ())}
-        # `inline` doesn't say which unread waits are only early signals.
-        waits = [("wait", name) for name, it in saved["waits"].items() if it["read"] or "optional" in saved]
-        self.required = {it: None for it in (*self.unused, *waits) if it not in optional}
+        #: The steps and sets that the run hasn't called, and that have no position, such as a step between two attempts.
+        self._unplaced = {*(("step", it) for it in (*saved["errors"], *saved.get("started", ()))), *sets} - set(self._uncalled)
         self.calls: list[Call] = []
         #: The numbers of the last delivered outcome and of the last error or wait among them: now, and at the latest call.
         self._seen = self._turn = self._seen_at_call = self._turn_at_call = 0
+
+    @property
+    def progress(self) -> int:
+        """A number that grows with each call and each new outcome."""
+        return len(self.calls) + self._length
 
     def call(self, kind: str, name: str) -> Call:
         """Record a call, and return it with what earlier runs have saved."""
         self.calls.append(call := Call(kind, name, self._seen))
         self._seen_at_call, self._turn_at_call = self._seen, self._turn
         call.position = self._uncalled.pop((kind, name), None)
-        self.unused.pop((kind, name), None)
-        self.required.pop((kind, name), None)
+        self._unplaced.discard((kind, name))
         if kind == "wait":
             call.value = self._saved["waits"].get(name)
         else:
@@ -101,8 +99,8 @@ class History:
         """Return the failed steps and sets that `queue retry` may repeat. The errors of `raised` ended the function."""
         # An earlier run got further than this one, perhaps because of an error.
         unreached = max(self._uncalled.values(), default=-1)
-        if self.unused.keys() - self._uncalled.keys():
-            unreached = len(self._saved["order"]) - 1  # A retrying step or an unread set has no position yet.
+        if self._unplaced:
+            unreached = len(self._saved["order"]) - 1
         failed = [it for it in self.calls if it.has_failed and it.position is not None and it.position > unreached]
         # A step that values have overtaken may have lost a race.
         return [

@@ -1,4 +1,4 @@
-"""Converts the values of steps, checkpoints and signals, like the results of tasks."""
+"""Converts the values of steps, checkpoints and messages, like the results of tasks."""
 
 from __future__ import annotations
 

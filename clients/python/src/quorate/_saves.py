@@ -1,131 +1,158 @@
-"""The saved values of one attempt. During a shortage they stay in this process, and are saved later in their order."""
+"""Saves a workflow's outcomes one at a time. During a shortage they stay in this process, and the servers know that.
+
+The value of a short step may be *pending*: the function has it already, and it is saved by the run's next request or a timer.
+"""
 
 from __future__ import annotations
 
-import json
 import threading
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
-from typing import Any, Literal
+from collections import deque
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, suppress
+from typing import Any
 
 from ._clock import monotonic
-from ._fenced_calls import FencedCalls, HeldJob
+from ._fenced_calls import SHORTAGE_DELAY, FencedCalls, HeldJob, run_here
 from ._json import encoded
-from ._logs import log_for
-from ._validation import RESULT_MAX
-from .errors import ApiError, WrongState
+from ._save_timer import save_timer
+from .errors import QuorateError, Suspended
 
-#: The pause between two tries during a shortage, s.
-SHORTAGE_DELAY = 0.5
+#: No value becomes pending this close to the job's time limit, s.
+_LIMIT_MARGIN = 1.0
 
-Kind = Literal["step", "checkpoint"]
+_Response = dict[str, Any] | None
+
+
+class _ThreadLock:
+    """Gives a blocking client the interface of `asyncio.Lock`."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+
+    async def __aenter__(self) -> None:
+        self._lock.acquire()
+
+    async def __aexit__(self, *_: object) -> None:
+        self._lock.release()
 
 
 class Saves:
-    """Reads a job's values at their first use, and writes new values."""
+    """The callers hold `lock`, so the servers get the outcomes in the order of their delivery.
 
-    _query = ""
+    `proceed` and `save_pending` don't need it: while a value is pending, nothing else is sent and the backlog is empty.
+    """
 
     def __init__(self, job: HeldJob, calls: FencedCalls) -> None:
         self._job, self._calls = job, calls
-        self._lock = threading.Lock()
-        self._saved: dict[str, Any] = {}
-        self._retry_at, self._is_announced = 0.0, False
-        #: The values as JSON, by kind and name, oldest first.
-        self.unsaved: dict[tuple[Kind, str], bytes] = {}
-        #: The last checkpoint as JSON, saved or not, and the one that the servers have.
-        self.checkpoint = self._saved_checkpoint = b""
-        #: Whether this attempt has saved something new, so that its loss doesn't count.
-        self.has_advanced = False
+        self.lock: AbstractAsyncContextManager[None] = _ThreadLock()
+        #: The paths and fields of the requests to repeat, oldest first.
+        self._backlog: deque[tuple[str, bytes]] = deque()
+        #: Whether the attempt is marked as unsaved, so that a release would fail the job.
+        self.is_behind = False
+        #: The step and the value that are pending, as members of a JSON object. Their sender holds the lock.
+        self._pending = b""
+        self._pending_lock = threading.Lock()
+        self._timer = save_timer() if job._defers_saves else None
 
-    async def load(self) -> dict[str, Any]:
-        """Return what earlier attempts have saved."""
-        self._calls.check()
-        if not self._saved:
-            async with self._locked():
-                if not self._saved:
-                    saved = await self._calls.read(self._query)
-                    self.checkpoint = self._saved_checkpoint = encoded(saved["checkpoint"]) if saved["number"] else b""
-                    self._saved = saved
-        return self._saved
+    @property
+    def has_unsaved(self) -> bool:
+        """Whether the servers lack an outcome."""
+        return self.is_behind or bool(self._pending)
 
-    def had_step(self, name: str) -> bool:
-        """Return whether an earlier attempt has saved this step."""
-        return name in self._saved.get("steps", ())
+    async def try_save(self, name: str, field: bytes) -> _Response:
+        """Save a step's value or error. Returns `None` in a shortage."""
+        return await self._save_step(_step(name, field)) if await self.flush() else None
 
-    async def save(self, kind: Kind, name: str, text: bytes) -> Any:
-        """Save a value, or keep it during a shortage. Returns a step's stored value."""
-        if len(text) > RESULT_MAX:
-            await self._calls.fail(f"{f'step {name!r}' if name else 'a checkpoint'} has {len(text)} bytes, more than 256 KiB")
-        # Parallel steps don't wait for each other.
-        if kind == "step" and not self.unsaved and (response := await self._write(kind, name, text)):
-            return response["value"]
-        async with self._locked():
-            self.unsaved.pop((kind, name), None)
-            self.unsaved[kind, name] = text
-            if kind == "checkpoint":
-                self.checkpoint = text
-            await self._flush()
-        return json.loads(text) if kind == "step" else None
+    async def save_outcome(self, name: str, field: bytes) -> None:
+        """Save a step's value or final error, or keep it for later."""
+        await self._note_outcome(_step(name, field), await self.try_save(name, field))
 
-    async def flush(self) -> bool:
-        """Try to save what a shortage has left. Returns whether everything is saved."""
-        if self.unsaved:
-            async with self._locked():
-                await self._flush()
-        return not self.unsaved
+    def defer(self, name: str, field: bytes) -> bool:
+        """Make a step's value pending. Returns `False` if it must be saved at once."""
+        may_end_soon = self._job._is_draining or monotonic() > self._job._limit_at - _LIMIT_MARGIN
+        if self._timer is None or self.has_unsaved or may_end_soon:
+            return False
+        self._pending = _step(name, field)
+        self._timer.start(self._save_on_timeout)
+        return True
 
-    async def _flush(self) -> None:
-        while self.unsaved and monotonic() >= self._retry_at:
-            key, text = next(iter(self.unsaved.items()))
-            try:
-                if await self._write(*key, text) is None:
-                    return
-            except ApiError:
-                del self.unsaved[key]
-                raise
-            del self.unsaved[key]
+    async def proceed(self, fields: bytes, *, keep_lease: bool) -> dict[str, Any]:
+        """Send `POST /work/proceed`, with the pending value if there is one."""
 
-    async def _write(self, kind: Kind, name: str, text: bytes) -> dict[str, Any] | None:
-        self.announce()
-        if kind == "step":
-            response = await self._calls.write("/work/save", b'"step":%b,"value":%b' % (encoded(name), text))
-            self.has_advanced |= response is not None
-        else:
-            response = await self._write_checkpoint(text)
-        if response is None:
-            self._note_shortage()
+        def send_with(step: bytes) -> Awaitable[_Response]:
+            return self._calls.save("/work/proceed", b'%b,"save":{%b}' % (fields, step), keep_lease=keep_lease)
+
+        response = await self._send_pending(send_with) if self._pending else None
+        while not (response := response or await self._calls.write("/work/proceed", fields, keep_lease=keep_lease)):
+            await self._job._pause(SHORTAGE_DELAY)
         return response
 
-    def announce(self) -> None:
-        """Tell the heartbeat process that this attempt may make progress, so that its loss may be free."""
-        if not self._is_announced:
-            self._is_announced = True
-            self._job._announce_save()
+    async def save_pending(self) -> None:
+        """Save the pending value, if there is one."""
+        if self._pending:
+            await self._send_pending(self._save_step)
 
-    def _note_shortage(self) -> None:
-        if not self._retry_at:
-            log_for(self._job).warning("job %s continues unsaved while the cluster is short of memory or disk", self._job.id)
-        self._retry_at = monotonic() + SHORTAGE_DELAY
+    async def poll(self, fields: bytes) -> _Response:
+        """Return a wait if it is over, and keep the job."""
+        over = await self._calls.write("/work/wait", fields, keep_lease=True)
+        if over is None or over["status"] == "waiting":
+            return None
+        if self.is_behind:
+            self._backlog.append(("/work/wait", fields))  # The repeat moves it behind the unsaved outcomes.
+        return over
 
-    async def _write_checkpoint(self, text: bytes) -> dict[str, Any] | None:
-        while True:
-            try:
-                response = await self._calls.write("/work/save", b'"number":%d,"value":%b' % (self._saved["number"] + 1, text))
-            except WrongState as refusal:
-                if "number" not in refusal.details:
-                    raise
-                self._saved["number"] = refusal.details["number"]  # A save with an unknown outcome was applied.
-                continue
-            if response is not None:
-                self.has_advanced |= text != self._saved_checkpoint
-                self._saved["number"], self._saved_checkpoint = response["number"], text
-            return response
+    async def flush(self, *, at_once: bool = False) -> bool:
+        """Try to save the pending value, and what a shortage has left. Returns whether everything is saved."""
+        await self.save_pending()
+        if self.is_behind and (at_once or monotonic() >= self._calls.shortage_until):
+            while self._backlog and await self._repeat(*self._backlog[0]) is not None:
+                self._backlog.popleft()
+                self._calls.has_advanced = True
+            self.is_behind = bool(self._backlog) or await self._calls.save("/work/start", b'"unsaved":false') is None
+        return not self.is_behind
 
-    @asynccontextmanager
-    async def _locked(self) -> AsyncIterator[None]:
-        await self._calls.until(lambda: self._lock.acquire(blocking=False))
+    async def flush_now(self) -> None:
+        """Take the lock, and try once more to save everything. Errors are ignored."""
+        with suppress(QuorateError, Suspended):
+            async with self.lock:
+                await self.flush(at_once=True)
+
+    def _save_on_timeout(self) -> None:
+        # After an error, the value stays pending, so the run's next request gets that error, too.
+        with suppress(Exception, Suspended):
+            run_here(self.save_pending())
+
+    async def _send_pending(self, send: Callable[[bytes], Awaitable[_Response]]) -> _Response:
+        """Return the response, or `None` in a shortage and if another sender was first."""
+        await self._calls.until(lambda: self._pending_lock.acquire(blocking=False))
         try:
-            yield
+            if not self._pending or self._timer is None:
+                return None
+            self._timer.cancel(self._save_on_timeout)
+            response = await send(self._pending)
+            await self._note_outcome(self._pending, response)
+            self._pending = b""
+            return response
         finally:
-            self._lock.release()
+            self._pending_lock.release()
+
+    async def _note_outcome(self, step: bytes, response: _Response) -> None:
+        """Record a step's outcome as saved. Without a response, mark the attempt as unsaved, and keep the outcome."""
+        if response is not None:
+            self._calls.has_advanced = True
+            return
+
+        while not self.is_behind and await self._calls.write("/work/start", b'"unsaved":true') is None:
+            await self._job._pause(SHORTAGE_DELAY)
+        self.is_behind = True
+        self._backlog.append(("/work/save", step + b',"workflow":true'))
+
+    def _save_step(self, step: bytes) -> Awaitable[_Response]:
+        return self._calls.save("/work/save", step + b',"workflow":true')
+
+    def _repeat(self, path: str, fields: bytes) -> Awaitable[_Response]:
+        return self._calls.save(path, fields, keep_lease=path == "/work/wait")
+
+
+def _step(name: str, field: bytes) -> bytes:
+    return b'"step":%b,%b' % (encoded(name), field)

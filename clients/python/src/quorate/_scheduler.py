@@ -3,20 +3,23 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 from math import inf
 from typing import Any, NoReturn
 
 from ._clock import monotonic
-from ._fenced_calls import FencedCalls, HeldJob
+from ._fenced_calls import SHORTAGE_DELAY, FencedCalls, HeldJob
 from ._replay import Call, History, Sequencer
-from ._saves import SHORTAGE_DELAY
-from ._steps import DRAIN_TIMEOUT, START_DELAY, enclosing, milliseconds_until, wait_fields
-from ._workflow_saves import WorkflowSaves
+from ._saves import Saves
+from ._steps import enclosing, milliseconds_until, wait_fields
 from .errors import Refuse
 
+#: How long a drain holds new steps back while others run, s. A running step may depend on a new step.
+DRAIN_TIMEOUT = 10.0
+#: How long a release lets the function's first other thread make a call, s.
+_START_DELAY = 0.001
 #: How long a release lets the function's other threads reach their next steps, s.
 _THREAD_DELAY = 0.02
 #: How a job is released while there is no space for its children.
@@ -26,9 +29,7 @@ _NO_SPACE_RELEASE: dict[str, Any] = {"delay_ms": 5000, "reason": "its children's
 class Scheduler:
     """The unfinished calls of one run. `check` raises `Suspended` once nothing new may start."""
 
-    def __init__(
-        self, job: HeldJob, calls: FencedCalls, saves: WorkflowSaves, history: History, check: Callable[[], None]
-    ) -> None:
+    def __init__(self, job: HeldJob, calls: FencedCalls, saves: Saves, history: History, check: Callable[[], None]) -> None:
         self._job, self._calls, self._saves, self._history, self._check = job, calls, saves, history, check
         self._lock = threading.Lock()
         #: Only an `async` function has one. Threads replay by name.
@@ -44,6 +45,8 @@ class Scheduler:
         self._is_releasing = False
         #: The program's own releases that wait for steps. No other release may overtake them.
         self._snoozes: set[object] = set()
+        #: The steps for which the job is about to stop. No other step may start.
+        self._stops: set[object] = set()
         self._drain_deadline = inf
 
     async def await_turn(self, call: Call) -> None:
@@ -53,7 +56,8 @@ class Scheduler:
             self._check()
             with self._lock:
                 # An outcome that is being delivered may cancel a retry.
-                if not self._is_releasing and self._is_due(call) and (not call.error or self.is_caught_up()):
+                is_held_back = self._is_releasing or self._stops
+                if not is_held_back and self._is_due(call) and (not call.error or self.is_caught_up()):
                     call.is_running = True
             return call.is_running
 
@@ -82,9 +86,10 @@ class Scheduler:
         if not self._job._is_draining:
             return False
         self._drain_deadline = min(self._drain_deadline, monotonic() + DRAIN_TIMEOUT)
-        return monotonic() < self._drain_deadline or not self._has_running_step()
+        return monotonic() < self._drain_deadline or not self.has_running_step()
 
-    def _has_running_step(self) -> bool:
+    def has_running_step(self) -> bool:
+        """Return whether a step runs, asks whether it may, or saves its outcome."""
         return any(it.is_running for it in list(self.open))
 
     def is_caught_up(self) -> bool:
@@ -107,7 +112,7 @@ class Scheduler:
         """Pause until the function's threads have stopped making calls, or one of them runs a step."""
         calls = -1
         while self.sequencer is None and calls != (calls := len(self._history.calls)) and self._is_idle():
-            await self._job._pause(_THREAD_DELAY if len(self.threads) > 1 else START_DELAY)
+            await self._job._pause(_THREAD_DELAY if len(self.threads) > 1 else _START_DELAY)
 
     def _begin_release(self) -> bool:
         """Hold new steps back, unless something still runs."""
@@ -142,7 +147,7 @@ class Scheduler:
                 may_release = is_saved and was_idle and self._begin_release()
                 call.value = (may_release and await self._release_to_wait(request)) or await self._saves.poll(request())
                 if call.value:
-                    self._saves.has_advanced = True
+                    self._calls.has_advanced = True
                     self._history.append(call)
                     return
             # Steps are running, or the cluster is short of space.
@@ -163,6 +168,7 @@ class Scheduler:
                     continue
                 if not self._is_wanted(call):
                     return False
+                await self._saves.save_pending()
                 # The servers accept the unsaved outcomes of a job that has a set, so that it can free its slot.
                 if self._saves.is_behind and await send(offset, True) is not None:
                     await self._saves.flush(at_once=True)
@@ -172,7 +178,7 @@ class Scheduler:
             if added is None or self._job._is_draining:
                 await self._let_threads_run()
                 async with self._saves.lock:
-                    if not (self._saves.is_behind or self.is_dropped(call)) and self._begin_release():
+                    if not (self._saves.has_unsaved or self.is_dropped(call)) and self._begin_release():
                         await self.release(None, **(_NO_SPACE_RELEASE if added is None else {}))
             if added is None:
                 await self._calls.until(partial(self._ends_pause, call, self._saves.is_behind), monotonic() + SHORTAGE_DELAY)
@@ -212,21 +218,36 @@ class Scheduler:
         self._snoozes.add(this := object())
         try:
             self.leave_step()
-            while await self._calls.until(lambda: not self._has_running_step()):
+            while await self._calls.until(lambda: not self.has_running_step()):
                 async with self._saves.lock:
                     is_saved = await self._saves.flush()
-                    with self._lock:
-                        self._is_releasing = is_saved and not self._has_running_step()
-                    if self._is_releasing:
-                        try:
+                    with self.alone() as is_alone:
+                        if is_saved and is_alone:
                             self._check()
                             yield
-                        finally:
-                            self._is_releasing = False
-                        return
+                            return
                 await self._job._pause(0 if is_saved else SHORTAGE_DELAY)
         finally:
             self._snoozes.discard(this)
+
+    @contextmanager
+    def alone(self) -> Iterator[bool]:
+        """Provide whether no step runs, and if so, hold new steps back within the block. The caller holds the saves' lock."""
+        with self._lock:
+            self._is_releasing = not self.has_running_step()
+        try:
+            yield self._is_releasing
+        finally:
+            self._is_releasing = False
+
+    @contextmanager
+    def stopping(self) -> Iterator[None]:
+        """Hold new steps back within the block, while the running steps finish."""
+        self._stops.add(this := object())
+        try:
+            yield
+        finally:
+            self._stops.discard(this)
 
     def leave_step(self) -> None:
         """Keep a step that ends the attempt itself from waiting for its own end."""

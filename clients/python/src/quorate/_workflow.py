@@ -1,11 +1,11 @@
-"""The rules that a workflow adds to steps: retries per step, saved errors, and an end that waits for all branches."""
+"""One run of a workflow: its steps with their retries and saved errors, and an end that waits for all branches."""
 
 from __future__ import annotations
 
 import asyncio
 import inspect
 import json
-import shlex
+import sys
 import threading
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress
@@ -13,42 +13,47 @@ from functools import partial
 from math import inf
 from typing import Any, NoReturn
 
+from ._await_guard import AwaitGuard
 from ._clock import monotonic
 from ._failures import async_step_advice, described, step_error
-from ._fenced_calls import HeldJob
+from ._fenced_calls import SHORTAGE_DELAY, WAITS, FencedCalls, HeldJob
 from ._io import run
 from ._json import encoded
 from ._logs import log_for
+from ._path import Path
 from ._replay import Call, History, Sequencer, failed_steps
 from ._saved_values import result_codec
-from ._saves import SHORTAGE_DELAY
+from ._saves import Saves
 from ._scheduler import Scheduler
-from ._steps import Steps, enclosing, stored_result
+from ._steps import check_name, enclosing, is_suspension, stored_result
 from ._strict_values import strictly_dumped
-from ._wait_guard import AwaitGuard
-from ._workflow_saves import WorkflowSaves
-from .errors import Refuse, Retry, StepFailed, Suspended
+from .errors import Refuse, Retry, StepFailed, Suspended, WrongState
 from .jobs import as_pause, milliseconds
 
 #: The longest backoff after an error that the cluster had no space for, s.
 _LOCAL_BACKOFF_MAX = 60
-#: How long a strict run waits for the first call of another thread before it stops, s.
-_THREAD_TIMEOUT = 0.2
+#: A step that blocks the event loop for this long causes a warning, s.
+_BLOCKING_MAX = 0.25
+#: The value of a shorter step may be saved with the run's next request, s.
+_SHORT_STEP = 0.02
 
 
-class Workflow(Steps):
-    """One run of a workflow's function."""
+class Workflow:
+    """One run of a workflow's function. Its threads or asyncio tasks may make calls in parallel."""
 
-    saves: WorkflowSaves
     #: These exist once the saved outcomes are loaded.
     history: History
     scheduler: Scheduler
-    _saves_class = WorkflowSaves
+    _path: Path
 
-    def __init__(self, job: HeldJob, *, is_strict: bool = False) -> None:
-        super().__init__(job)
-        #: Whether the run must repeat all saved calls before it does anything new.
-        self.is_strict = is_strict
+    def __init__(self, job: HeldJob, calls: FencedCalls, changed: tuple[str, ...]) -> None:
+        self._job, self.calls, self.saves = job, calls, Saves(job, calls)
+        #: The names that a deploy has added, removed or changed.
+        self.changed = changed
+        self._lock = threading.Lock()
+        #: The kinds and names of the calls, and the kinds of warnings that were given.
+        self._names: set[tuple[str, str]] = set()
+        self._warnings: set[str] = set()
         self._saved: dict[str, Any] = {}
         self._awaits = AwaitGuard()
         #: An error that the function must not catch, and what the function has raised.
@@ -90,7 +95,7 @@ class Workflow(Steps):
             self.scheduler.sequencer.close()
 
     async def _begin(self) -> None:
-        saved = await self.saves.load()
+        saved = await self.calls.read("&workflow=true&messages=true")
         if (delay_ms := saved.get("postpone_ms")) is not None:
             why = "the cluster is short of space, and earlier jobs of this type wait for their children"
             await self._job.release(delay_ms / 1000, reason=why, unstarted=True)
@@ -98,6 +103,7 @@ class Workflow(Steps):
         self._saved = saved
         self.history, self._loaded_at = History(self._saved), monotonic()
         self.scheduler = Scheduler(self._job, self.calls, self.saves, self.history, self._check)
+        self._path = Path(self._job, self.calls, self.saves, self.history, self.scheduler, self.changed)
 
     async def _end(self, error: BaseException | None) -> None:
         self._raised, self._has_ended = error, True
@@ -131,49 +137,39 @@ class Workflow(Steps):
             await self.calls.until(self.scheduler.is_caught_up)
         self._is_closed = True
         await self.calls.until(lambda: not self.scheduler.open)
+
         if not is_failure:
-            self._fatal = self._fatal or self._awaits.error(is_ending=True) or self._divergence("end")
-            if self.history.unused and not self._fatal:
-                names = ", ".join(name for _, name in list(self.history.unused)[:10])
-                why = "a deploy or a retry has changed its path, or it isn't deterministic"
-                self._warn("unused", f"the job ends without calling its saved steps {names}: {why}")
+            self._fatal = self._fatal or self._awaits.error(is_ending=True)
+        if not (is_failure or self._fatal):
+            try:
+                await self._path.before_end()
+            except Suspended as stop:
+                self._abort(stop)
+            except Exception as error:
+                self._fatal = error
+
         if is_failure or self._fatal:
             async with self.saves.lock:
                 await self.saves.flush(at_once=True)
         if self._fatal is not None:
             raise self._fatal from self._fatal.__cause__
 
-    def _divergence(self, doing: str) -> RuntimeError | None:
-        """Return the error of a strict run that has left the job's path. The job's retries apply, so a rollback heals it."""
-        with self._lock:
-            missed = next(iter(self.history.required), None) if self.is_strict else None
-        return missed and RuntimeError(
-            f"the strict job can't {doing}, because an earlier run called {missed[1]!r} and this one hasn't. "
-            "Restore the code that called it before any retry, and keep decisions in steps"
-        )
-
-    async def before_failure(self, limit_at: float = inf) -> None:
-        """Do nothing, because the function's end waits for the steps."""
-
     def as_failure(self, body: dict[str, Any]) -> dict[str, Any]:
         """Return the body of `POST /work/fail` with the steps and sets that `queue retry` runs again."""
         if not self._saved or self._saved.get("read_only"):
             return body
-        forget = self.history.forgettable(raised := list(failed_steps(self._raised)))
-        # The error may belong to another job, such as a batch.
-        name = next((name for name in raised if any(it.name == name for it in self.history.calls)), None)
-        if name is not None and name not in forget:
-            command = shlex.join(["queue", "retry", self._job.id, "--only", name])
-            body["error"] += (
-                f"\nA retry replays this error; `{command}` runs that step "
-                "again, so don't use it after a refund or another compensation."
-            )
+        forget = self.history.forgettable(list(failed_steps(self._raised)))
         return self.scheduler.share_pause | body | {"forget": forget}
 
     @property
     def restarts(self) -> int:
         """How often the job has restarted."""
         return int(self._saved.get("restarts", 0))
+
+    def last_checkpoint(self) -> bytes:
+        """Return the state of the last restart as JSON."""
+        self.calls.check()
+        return encoded(self._saved["checkpoint"])
 
     def track(self, name: str, call: Callable[[], Coroutine[Any, Any, Any]]) -> Coroutine[Any, Any, Any]:
         """Return the coroutine of a call, which the function must await."""
@@ -191,6 +187,27 @@ class Workflow(Steps):
         self.calls.check()
         if self._fatal is not None:
             self._abort(self._fatal)
+
+    def _warn(self, kind: str, text: str) -> None:
+        """Warn in the worker's log and in the job's log, once per run and kind."""
+        if kind not in self._warnings:
+            self._warnings.add(kind)
+            text = self._job._masked(text)
+            log_for(self._job).warning("job %s: %s", self._job.id, text)
+            self._job.log(f"warning: {text}")
+
+    def _report_if_late(self, name: str, *, was_held: bool = False) -> None:
+        """Log an error if a branch reaches a new step after a wait has released the job. A `finally` block is no branch."""
+        if self.calls.end == WAITS and name not in self._saved["steps"] and (was_held or not is_suspension(sys.exception())):
+            message = "job %s: step %r can't start until the job's wait has ended: beside a wait, do all slow work inside steps"
+            log_for(self._job).error(message, self._job.id, name)
+
+    def _use(self, kind: str, name: str) -> None:
+        check_name(kind, name)
+        with self._lock:
+            if (kind, name) in self._names:
+                raise ValueError(f"the job already has a {kind} {name!r}: in a loop, add the item's key to the name")
+            self._names.add((kind, name))
 
     def _admit(self, kind: str, name: str) -> None:
         """Check that the function may make a call now."""
@@ -236,8 +253,8 @@ class Workflow(Steps):
 
     async def _produce(self, call: Call, produce: Callable[[Call], Awaitable[None]]) -> None:
         try:
-            if self.is_strict and self.history.required:
-                await self._stop_unless_threaded(call)
+            if call.kind == "wait" and call.value is None:
+                await self._path.before_wait(call)
             await produce(call)
         except BaseException as error:
             if _is_interruption(error):
@@ -245,13 +262,6 @@ class Workflow(Steps):
             self._abort(error)
         finally:
             self.scheduler.open.pop(call, None)
-
-    async def _stop_unless_threaded(self, call: Call) -> None:
-        """Keep a strict run from starting a new call. Threads have no order, so only their end is checked."""
-        if self.scheduler.sequencer is None:
-            await self.calls.until(lambda: len(self.scheduler.threads) > 1, monotonic() + _THREAD_TIMEOUT)
-        if len(self.scheduler.threads) == 1 and (error := self._divergence(f"start {call.name!r}")):
-            raise error
 
     async def _produce_in_task(self, call: Call, produce: Callable[[Call], Awaitable[None]], sequencer: Sequencer) -> None:
         with suppress(Suspended):
@@ -269,8 +279,7 @@ class Workflow(Steps):
         """Return a step's value, or raise its final error as `StepFailed`."""
         if self._is_closed or not is_async:
             self._report_if_late(name)
-        limit = max_attempts or self._saved["step_attempts"]
-        call = await self.outcome("step", name, partial(self._run_attempts, function, limit, result))
+        call = await self.outcome("step", name, partial(self._run_attempts, function, max_attempts, result))
         if call.error:
             raise StepFailed(name, call.error["type"], call.error["message"])
         try:
@@ -278,8 +287,12 @@ class Workflow(Steps):
         except TypeError as error:
             self._abort(error)
 
-    async def _run_attempts(self, function: Callable[[], Any], limit: int, has_result: bool, call: Call) -> None:
-        self._check_writable(self._saved, call.name)
+    async def _run_attempts(self, function: Callable[[], Any], max_attempts: int | None, has_result: bool, call: Call) -> None:
+        if self._saved.get("read_only"):
+            why = f"job {self._job.id} is a dead letter, so it can't save step {call.name!r}: move it back first"
+            raise WrongState(409, {"error": why, "code": "wrong_state"})
+
+        limit, is_allowed = max_attempts or self._saved["step_attempts"], False
         while call.position is None:
             try:
                 await self.scheduler.await_turn(call)
@@ -289,7 +302,12 @@ class Workflow(Steps):
                 raise
             if call.error and (self.scheduler.is_dropped(call) or call.error["attempt"] >= limit):
                 return await self._save_error(call, {it: call.error[it] for it in ("type", "message", "attempt")}, True)
-            outer = enclosing.set((call,))
+
+            is_allowed = is_allowed or await self._path.may_start(call, max_attempts)
+            if not is_allowed:
+                continue
+
+            outer, begun = enclosing.set((call,)), monotonic()
             try:
                 value = await self._invoke(call.name, function)
             except (Exception, SystemExit, asyncio.CancelledError) as error:
@@ -297,7 +315,8 @@ class Workflow(Steps):
                     raise
                 await self._fail_attempt(call, error, limit)
             else:
-                await self._save_value(call, function, value, has_result)
+                is_cheap_to_repeat = limit > 1 and monotonic() - begun < _SHORT_STEP
+                await self._save_value(call, function, value, has_result, is_cheap_to_repeat)
             finally:
                 enclosing.reset(outer)
                 call.is_running = call.position is not None
@@ -317,14 +336,29 @@ class Workflow(Steps):
             value = self._call_on_loop(name, function)
         return await value if inspect.isawaitable(value) else value
 
-    async def _save_value(self, call: Call, function: Callable[[], Any], value: Any, has_result: bool) -> None:
+    def _call_on_loop(self, name: str, function: Callable[[], Any]) -> Any:
+        begun, value = monotonic(), function()
+        if monotonic() - begun > _BLOCKING_MAX:
+            advice = "pass a plain function instead of a lambda, or use `asyncio.to_thread`"
+            self._warn("blocking", f"step {name!r} blocked the event loop, so no other step ran meanwhile: {advice}")
+        return value
+
+    async def _save_value(
+        self, call: Call, function: Callable[[], Any], value: Any, has_result: bool, is_cheap_to_repeat: bool
+    ) -> None:
         try:
             text = strictly_dumped(value, "result", result_codec(function)) if has_result else b"null"
         except Exception as error:  # A model's own code may raise anything.
             advice = "Return another value, or use `job.options(result=False)`. A retry runs the step again."
             raise Refuse(f"step {call.name!r} has run, but can't be saved: {error}. {advice}") from None
+
+        # A step that was interrupted before is saved at once, so a crash that follows it can't repeat it for ever.
+        is_first_try = not call.error and call.name not in self._saved.get("started", ())
+        field = b'"value":' + text
         async with self.saves.lock:
-            await self.saves.save_outcome(call.name, b'"value":' + text)
+            may_defer = is_cheap_to_repeat and is_first_try and len(self.scheduler.open) == 1
+            if not (may_defer and self.saves.defer(call.name, field)):
+                await self.saves.save_outcome(call.name, field)
             call.value, call.error = json.loads(text), None
             self.history.append(call)
 
@@ -364,10 +398,6 @@ class Workflow(Steps):
         over: dict[str, Any] = (await self.outcome("wait", name, partial(self.scheduler.wait, deadline, fields))).value
         return over
 
-    async def checkpoint(self, value: Any) -> None:  # noqa: ARG002
-        """Fail the job, because the next run would start from another state."""
-        self._abort(Refuse("a workflow can't save a checkpoint: use `job.restart(state)`, or a task without `workflow=True`"))
-
     async def restart(self, state: Any) -> NoReturn:
         """Start the job again with nothing but this state and its unread messages."""
         self._admit("call", "restart")
@@ -384,12 +414,6 @@ class Workflow(Steps):
                 await self._job._pause(SHORTAGE_DELAY)
         except (Exception, Suspended) as error:
             self._abort(error)
-
-
-def check_strict(*, workflow: object, strict: object) -> None:
-    """Raise `TypeError` if a function is strict, but not a workflow."""
-    if strict and not workflow:
-        raise TypeError("`strict=True` requires `workflow=True`")
 
 
 def _is_interruption(error: BaseException | None) -> bool:

@@ -9,7 +9,7 @@ import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from types import TracebackType
-from typing import Any, Literal, Self, Unpack
+from typing import Any, Literal, NoReturn, Self, Unpack
 from urllib.parse import quote, urlsplit
 
 from ._add_order import earlier_adds, in_flight, wait_for_adds
@@ -31,7 +31,6 @@ from ._options import checks_options
 from ._output_reader import read_output
 from ._process_local import ProcessLocal
 from ._progress import ProgressBar
-from ._saved_values import dumped
 from ._servers import ServerPool, Settings
 from ._strict_values import strictly_dumped
 from ._token import AccessToken
@@ -344,23 +343,28 @@ class AsyncClient:
         fresh: bool = False,
         from_: str | None = None,
         only: str | Sequence[str] | None = None,
+        force: bool = False,
     ) -> None:
         """Put a job back that has ended. With `ignore_dependencies`, it runs even if its dependencies didn't complete.
 
         It resumes from what it has saved. `fresh` forgets all of that; `from_` forgets this name and everything saved later.
-        `only` runs these failed steps or child sets again, and keeps all else. Use none of them after a compensation.
+        `only` runs these failed steps or child sets again, and keeps all else. Without `force`, these three raise
+        `WrongState` instead of discarding a failure after which the job has begun other steps.
         """
         names = only if isinstance(only, str | None) else list(only)
-        given = {"ignore_dependencies": ignore_dependencies, "fresh": fresh, "from": from_, "only": names}
+        given = {"ignore_dependencies": ignore_dependencies, "fresh": fresh, "from": from_, "only": names, "force": force}
         more = {name: it for name, it in given.items() if it not in (None, False)}
         await self._request("POST", "/work/retry", {"work_id": id, "request_id": new_id(), **more})
 
-    async def signal(self, id: str, name: str, value: Any = None) -> None:
-        """Send a value to a job's present or later `wait_for`.
+    def signal(self, *_args: object, **_options: object) -> NoReturn:
+        """Raise an error that names the replacements."""
+        raise QuorateError(
+            "signals were removed: use `send(id, topic, value)` for a message, or `wake(id, name)` to end a sleep"
+        )
 
-        Raises `IdConflict` if the job has this signal with another value, and `WrongState` if the signal is too late.
-        """
-        await self._request("POST", "/work/signal", {"work_id": id, "name": name, "value": json.loads(dumped(value))})
+    async def wake(self, id: str, name: str) -> None:
+        """End a workflow's sleep early. Raises `WrongState` if the job hasn't reached that sleep, or if its time is over."""
+        await self._request("POST", "/work/wake", {"work_id": id, "name": name})
 
     async def send(self, id: str, topic: str, value: Any = None, *, key: str | None = None) -> bool:
         """Add a message to a workflow's mailbox, for its `receive`. Returns `False` if the job already knows this `key`.
@@ -374,7 +378,7 @@ class AsyncClient:
     async def saved(self, id: str) -> Saved:
         """Return the values that a job has saved. Raises `NotFound`."""
         path = f"/work/saved/{quote(id, safe='')}"
-        return Saved.of(await self._request("GET", f"{path}?workflow=true"))
+        return Saved.of(await self._request("GET", f"{path}?workflow=true&messages=true"))
 
     async def logs(self, id: str, *, tail: int | None = None, last: bool = False) -> str:
         """Return a job's output: of all attempts or the `last`, whole or its last `tail` lines. Raises `NotFound`."""

@@ -35,13 +35,13 @@ from ._on_commit import add_on_commit
 from ._options import advice_for, check_options, checks_options, points_to, warn_ignored
 from ._outbox import OutboxId, ResultReference, check_dependency, insert, insert_async, outbox_json
 from ._output_capture import capture_output
+from ._path import changed_names
 from ._results import text_of
 from ._signatures import bound, by_parameter, kind_of, signature_of
 from ._task_schedules import is_scheduled, setting_schedules
 from ._tracing import Tracer, with_trace_tags
 from ._validation import problem_of
 from ._values import ValueCodec
-from ._workflow import check_strict
 from .aio import AsyncClient
 from .children import Counts, JobDescription
 from .client import Added, Claimed, Client
@@ -61,7 +61,7 @@ F = TypeVar("F", bound=Callable[[Job, BaseException], object])
 _UNKNOWN_DELAY_MAX, _UNKNOWN_TYPES_MAX = 60, 1000
 #: How long an `async` failure hook is awaited, and after how long an event loop counts as blocked, s.
 _FAILURE_HOOK_TIMEOUT, _BLOCKED_AFTER = 60, 0.5
-_TASK_OPTIONS = (*ScheduleOptions.__annotations__, "workflow", "strict")
+_TASK_OPTIONS = (*ScheduleOptions.__annotations__, "workflow", "changed", "strict")
 _DEFINITION_OPTIONS = set(_TASK_OPTIONS) - JobOptions.__annotations__.keys()
 _WORKER_OPTIONS = ("queues", "exclude_queues", "concurrency", "drain", "burst", "log_level", "liveness_file")
 _ADD_INSTEAD = "call its `add` instead; in a test, do so within `with app.inline():`"
@@ -125,11 +125,16 @@ class Task(Generic[P, R, C]):
     """
 
     def __init__(
-        self, app: App, function: Callable[P, C], options: ScheduleOptions, *, workflow: bool = False, strict: bool = False
+        self,
+        app: App,
+        function: Callable[P, C],
+        options: ScheduleOptions,
+        *,
+        workflow: bool = False,
+        changed: tuple[str, ...] = (),
     ) -> None:
         refuse_generator(function)
-        check_strict(workflow=workflow, strict=strict)
-        self._is_workflow, self._is_strict = workflow, strict
+        self._is_workflow, self._changed = workflow, changed
         self._app, self._function, self._options = app, function, options
         self._signature, self._is_async = signature_of(function), is_coroutine_function(function)
         self._module_load = ModuleLoad.current()
@@ -331,7 +336,7 @@ class Task(Generic[P, R, C]):
             given = run(self._arguments(job._claimed))
             if self._is_workflow:
                 call = functools.partial(self._function, *given.args, **given.kwargs)
-                value = job._claimed._begin_workflow(is_strict=self._is_strict).run(call)
+                value = job._claimed._begin_workflow(self._changed).run(call)
             else:
                 value = self._function(*given.args, **given.kwargs)
             if inspect.isawaitable(value):
@@ -343,7 +348,7 @@ class Task(Generic[P, R, C]):
             given = await self._arguments(job)
             if self._is_workflow:
                 call = functools.partial(self._function, *given.args, **given.kwargs)
-                return await self._result(job, self._ran(await job._begin_workflow(is_strict=self._is_strict).run_async(call)))
+                return await self._result(job, self._ran(await job._begin_workflow(self._changed).run_async(call)))
             return await self._result(job, self._ran(await cast(Any, self._function(*given.args, **given.kwargs))))
 
         hooks = self._app._hooks(job)
@@ -523,29 +528,38 @@ class App:
     def task(self, function: Callable[P, R], /) -> Task[P, R, R]: ...
     @overload
     def task(
-        self, /, *, workflow: bool = False, strict: bool = False, **options: Unpack[ScheduleOptions]
+        self, /, *, workflow: bool = False, changed: Sequence[str] = (), strict: bool = True, **options: Unpack[ScheduleOptions]
     ) -> _TaskDecorator: ...
     def task(
-        self, function: Any = None, /, *, workflow: bool = False, strict: bool = False, **options: Unpack[ScheduleOptions]
+        self,
+        function: Any = None,
+        /,
+        *,
+        workflow: bool = False,
+        changed: Sequence[str] = (),
+        strict: bool = True,
+        **options: Unpack[ScheduleOptions],
     ) -> Any:
         """Make a task of the function below: `@app.task`, or `@app.task(queue="mail", max_attempts=5)`.
 
         With `cron` or `every` it runs by itself as well, with the defaults of its parameters: workers set the schedule, which
-        has the task's name, when they start. With `workflow`, each step has its own retries, errors are saved, and the job
-        can receive messages and restart. With `strict`, a run stops instead of leaving the path of the job's saved steps.
+        has the task's name, when they start. With `workflow`, it can run steps, sleep, receive messages and restart. A job
+        stops instead of leaving the path of its earlier runs, except for the steps in `changed`, which a deploy has added or
+        removed. A final `*` matches any ending, and `strict=False` means `changed=["*"]`.
         """
         check_options(options, _TASK_OPTIONS, "a task")
         merged_options({}, options)
+        names = changed_names(workflow=workflow, strict=strict, changed=changed)
         if isinstance(function, str):
             raise TypeError(f"a task's name is an option: write `@app.task(type={function!r})`")
         if function is None:
-            return lambda function: self._add_task(options, function, workflow, strict)
-        return self._add_task(options, function, workflow, strict)
+            return lambda function: self._add_task(options, function, workflow, names)
+        return self._add_task(options, function, workflow, names)
 
     def _add_task(
-        self, options: ScheduleOptions, function: Callable[..., Any], workflow: bool, strict: bool
+        self, options: ScheduleOptions, function: Callable[..., Any], workflow: bool, changed: tuple[str, ...]
     ) -> Task[Any, Any, Any]:
-        task: Task[Any, Any, Any] = Task(self, function, {**options}, workflow=workflow, strict=strict)
+        task: Task[Any, Any, Any] = Task(self, function, {**options}, workflow=workflow, changed=changed)
         now = self._module_load()
         before = self._tasks.get(task.type, task)
         names = name_of(before._function), name_of(function)
@@ -625,19 +639,26 @@ class App:
 
     @contextmanager
     def inline(
-        self, *, run: bool = True, signals: Mapping[str, Any] | None = None, messages: Sequence[tuple[str, Any]] = ()
+        self,
+        *,
+        run: bool = True,
+        messages: Sequence[tuple[str, Any]] = (),
+        previous: Mapping[Any, Callable[..., Any]] | None = None,
     ) -> Iterator[list[Job]]:
         """Have `add` run tasks at once and in this process, until the block ends: for tests that need no server.
 
         The block gets the list of added jobs. With `run=False`, jobs are only recorded there.
-        Sleeps pass at once. A wait gets the value that `signals` has for its name, or times out at once.
+        Sleeps pass at once. A receive without a message times out at once.
         Each workflow's mailbox starts with `messages`, as pairs of topic and value. A workflow is replayed at each wait and
         after its end, and `add` raises `QuorateError` if its calls or its result differ.
+        `previous` maps workflows to their functions before a deploy. The old function runs each job to its end, and `add`
+        raises `QuorateError` unless the current function can then replay that job.
         A task that fails is tried again without a pause; `add` raises what its last attempt raises. No client of the
         process, or of a Python program that it starts, reaches a server meanwhile, except for that of the fixture
         `quorate_server`: their calls raise `QuorateError`.
         """
-        made = InlineClient(self._function_for, self._report_failure, run=run, signals=signals or {}, messages=list(messages))
+        old = dict(self._previous_version(task, function) for task, function in (previous or {}).items())
+        made = InlineClient(self._function_for, self._report_failure, run=run, messages=list(messages), previous=old)
         made._tracers = self._tracers
         before, self._clients = self._clients, (made, Client._of(made))
         try:
@@ -645,6 +666,14 @@ class App:
                 yield made.added
         finally:
             self._clients = before
+
+    def _previous_version(self, task: Any, function: Callable[..., Any]) -> tuple[str, Callable[[Any], Any]]:
+        """Return a workflow's type, and what runs its jobs with an earlier function."""
+        if not (isinstance(task, Task) and task._is_workflow):
+            raise TypeError(f"the keys of `previous` must be tasks with `workflow=True`, got {task!r}")
+        function = function._function if isinstance(function, Task) else function
+        old: Task[Any, Any, Any] = Task(self, function, {**task._options}, workflow=True)
+        return task.type, old._do_async if old._is_async else old._do
 
     def worker(
         self,
@@ -824,7 +853,7 @@ def _names(queues: Sequence[str]) -> list[str]:
 def _claim_options(given: Mapping[str, Any], *others: str) -> dict[str, Any]:
     """Return the options that an app's worker passes on to its claims. `others` are the caller's own options."""
     options = dict(given)
-    for name in options.keys() & {"types", "client", "workflow", "strict"}:
+    for name in options.keys() & {"types", "client", "workflow", "changed", "strict"}:
         warn_ignored(name, "an app's worker takes it from the app and its tasks")
         del options[name]
     check_options(options.keys() & {"queue"}, _WORKER_OPTIONS, "a worker")

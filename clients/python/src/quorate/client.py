@@ -144,18 +144,17 @@ class Claimed:
         self._claimed.log(text)
 
     def step(self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
-        """Call a function and save its result. Later attempts get that result without the call.
+        """In a workflow, call a function and save its result. Later runs get that result without the call.
 
         The return annotation converts the result, as for a task. If the worker dies before the save, the function runs again.
-        A workflow retries a step that raises, and then raises `StepFailed`.
+        A step that raises is retried, and then raises `StepFailed`.
         """
-        return cast(
-            T, self._run_step(self._claimed._use_steps().step(name, partial(function, *args, **kwargs), is_async=False))
-        )
+        workflow = self._claimed._use_workflow("step")
+        return cast(T, self._run_step(workflow.step(name, partial(function, *args, **kwargs), is_async=False)))
 
     def _run_step(self, step: Coroutine[Any, Any, Any]) -> Any:
         """Run a step. The threads of a pool don't inherit the current job, so it is set here."""
-        if _current.get() is not None or not self._claimed._has_function:
+        if _current.get() is not None:
             return run(step)
         outer = _current.set(self)
         try:
@@ -176,19 +175,12 @@ class Claimed:
         return run(self._claimed.last_checkpoint(type=type))
 
     def sleep(self, name: str, duration: Seconds | datetime) -> None:
-        """Release the job for this long, or until this time. Its function then starts again, and passes this call."""
+        """Release a workflow for this long, or until this time. Its function then starts again, and passes this call."""
         run(self._claimed.sleep(name, duration))
 
-    @overload
-    def wait_for(self, name: str, timeout: Seconds | None = None) -> Any: ...
-    @overload
-    def wait_for(self, name: str, timeout: Seconds | None = None, *, type: builtins.type[T]) -> T: ...
-    def wait_for(self, name: str, timeout: Seconds | None = None, *, type: Any = None) -> Any:
-        """Return a signal's value, as JSON or converted to `type`. Raises `WaitTimedOut`.
-
-        Until the signal comes, the job is released. Its function then starts again.
-        """
-        return run(self._claimed.wait_for(name, timeout, type=type))
+    def wait_for(self, name: str, *_args: object, **_options: object) -> NoReturn:
+        """Fail the job, because `receive` has replaced this method. An `AttributeError` could be caught."""
+        self._claimed.wait_for(name)
 
     @checks_options
     def options(self, *, max_attempts: int | None = None, result: bool = True) -> StepOptions:
@@ -212,8 +204,9 @@ class Claimed:
     def receive(
         self, name: str, topics: str | Sequence[str], timeout: Seconds | None = None, *, close: bool = False, type: Any = None
     ) -> Message[Any]:
-        """Return a workflow's oldest message of these topics, and wait for one like `wait_for`. Raises `WaitTimedOut`.
+        """Return a workflow's oldest message of these topics. Raises `WaitTimedOut`.
 
+        Until a message comes, the job is released. Its function then starts again.
         With `close`, a timeout makes the job reject further messages, so it can end without losing any.
         """
         return run(self._claimed.receive(name, topics, timeout, close=close, type=type))
@@ -261,7 +254,7 @@ class Claimed:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> bool | None:
-        """End the job: completed, or failed with the error of the block, which goes on. A wait only leaves the block."""
+        """End the job: completed, or failed with the error of the block, which goes on. A suspension only leaves the block."""
         return run(self._claimed._end_with(error))
 
     def __repr__(self) -> str:
@@ -378,20 +371,23 @@ class Client:
         fresh: bool = False,
         from_: str | None = None,
         only: str | Sequence[str] | None = None,
+        force: bool = False,
     ) -> None:
         """Put a job back that has ended. With `ignore_dependencies`, it runs even if its dependencies didn't complete.
 
         It resumes from what it has saved. `fresh` forgets all of that; `from_` forgets this name and everything saved later.
-        `only` runs these failed steps or child sets again, and keeps all else. Use none of them after a compensation.
+        `only` runs these failed steps or child sets again, and keeps all else. Without `force`, these three raise
+        `WrongState` instead of discarding a failure after which the job has begun other steps.
         """
-        run(self._client.retry(id, ignore_dependencies=ignore_dependencies, fresh=fresh, from_=from_, only=only))
+        run(self._client.retry(id, ignore_dependencies=ignore_dependencies, fresh=fresh, from_=from_, only=only, force=force))
 
-    def signal(self, id: str, name: str, value: Any = None) -> None:
-        """Send a value to a job's present or later `wait_for`.
+    def signal(self, *_args: object, **_options: object) -> NoReturn:
+        """Raise an error that names the replacements."""
+        self._client.signal()
 
-        Raises `IdConflict` if the job has this signal with another value, and `WrongState` if the signal is too late.
-        """
-        run(self._client.signal(id, name, value))
+    def wake(self, id: str, name: str) -> None:
+        """End a workflow's sleep early. Raises `WrongState` if the job hasn't reached that sleep, or if its time is over."""
+        run(self._client.wake(id, name))
 
     def send(self, id: str, topic: str, value: Any = None, *, key: str | None = None) -> bool:
         """Add a message to a workflow's mailbox, for its `receive`. Returns `False` if the job already knows this `key`.

@@ -127,7 +127,7 @@ class JobEnded(QuorateError):
 
 
 class WaitTimedOut(QuorateError, TimeoutError):
-    """A `wait_for`, `receive` or `gather` didn't end in time. Later attempts get the same timeout."""
+    """A `receive` or `gather` didn't end in time. Later attempts get the same timeout."""
 
     #: The name of a `gather`, which a retry of the job may repeat.
     _set: str | None = None
@@ -137,7 +137,7 @@ class Suspended(BaseException):
     """Unwinds the function of a job that this worker no longer holds. Don't catch it.
 
     The job was released for a wait or a drain, has lost its lease, or has exceeded the limits for saved values.
-    A workflow also unwinds for a step's backoff, a restart, or a mistake that fails the job.
+    A workflow also unwinds for a step's backoff, a restart, a run that leaves its path, or a mistake that fails the job.
     """
 
 

@@ -242,7 +242,7 @@ class Job:
     share: str | None = None
     #: The source queue, if it was moved to a dead-letter queue.
     dead_letter_of: str | None = None
-    #: The sleep or signal that it waits for.
+    #: The sleep, receive or child set that it waits for.
     waiting_for: str | None = None
 
     @property

@@ -8,7 +8,7 @@ from typing import Any, Generic, Literal, TypeVar
 
 T = TypeVar("T")
 
-#: A sleep that is over is `timed_out`.
+#: A receive with its message is `signalled`. A sleep that has lasted its time is `timed_out`.
 WaitStatus = Literal["waiting", "signalled", "timed_out"]
 
 
@@ -42,10 +42,10 @@ class SavedError:
 
 @dataclass(frozen=True, slots=True)
 class SavedWait:
-    """A sleep, a wait, or a signal that came before its wait."""
+    """A sleep, a receive or a child set."""
 
     status: WaitStatus
-    #: The signal's value.
+    #: The message with its `topic` and `value`, or the children's counts.
     value: Any
 
 
@@ -72,12 +72,12 @@ class Saved:
 
 @dataclass(frozen=True, slots=True)
 class SavedSummary:
-    """What a job has saved, without the values of its steps and signals."""
+    """What a job has saved, without the values of its steps and messages."""
 
     #: The names of its steps, oldest first.
     steps: list[str]
     waits: Mapping[str, WaitStatus]
-    #: The sleep or signal that it waits for now.
+    #: The sleep, receive or child set that it waits for now.
     waiting_for: str | None
     #: The last checkpoint and its number; `None` and 0 if there is none.
     checkpoint: Any
@@ -88,6 +88,10 @@ class SavedSummary:
     #: The topic of each unread message, oldest first, and how many messages the job's completion has dropped.
     unread_messages: list[str] = field(default_factory=list)
     dropped_messages: int = 0
+    #: The steps that have begun, and have no outcome yet.
+    started_steps: list[str] = field(default_factory=list)
+    #: Why the workflow is stopped, if a run has left the path of its earlier runs.
+    stopped: str | None = None
 
     @classmethod
     def of(cls, raw: Mapping[str, Any]) -> SavedSummary:
@@ -103,4 +107,6 @@ class SavedSummary:
             raw.get("restarts", 0),
             [it["topic"] for it in raw.get("unread_messages", ())],
             raw.get("dropped_messages", 0),
+            list(raw.get("started_steps", ())),
+            (raw.get("stopped") or {}).get("reason"),
         )

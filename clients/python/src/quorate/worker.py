@@ -36,13 +36,13 @@ from ._io import run as run_blocking
 from ._json import encoded
 from ._lifecycle import WorkerHook, run_hook, run_stop_hooks
 from ._logs import enable_logger, log, log_failure, log_for, log_started, log_startup
+from ._path import changed_names
 from ._presence import Announcer, check_queues, keep_touching
 from ._results import cut, text_of
 from ._shared_memory import PendingClaim
 from ._signals import SignalHandler
 from ._threads import SerialThread, ThreadPool
 from ._token import Secret
-from ._workflow import check_strict
 from .aio import AsyncClient
 from .client import Added, Claimed, Client
 from .errors import ApiError, InvalidArgument, NotPermitted, QuorateError, Retry, StaleToken, TooLarge
@@ -102,7 +102,7 @@ class Worker:
     raises, the job is tried again after its backoff; `Retry` and `Refuse` say otherwise. `concurrency` is how many jobs it
     has at a time: threads, or tasks. `drain` is how many seconds jobs that are under way may go on once it is told to end;
     then they are requeued, and the attempt doesn't count. With `workflow`, the function follows the rules of workflows,
-    and with `strict` those of strict workflows.
+    and `changed` names the steps that a deploy has added or removed. `strict=False` means that every name has changed.
     With `burst`, it stops once no job is ready and none runs. It touches `liveness_file` every second, unless it is stuck.
     Calling the worker calls the function.
     """
@@ -133,18 +133,19 @@ class Worker:
         drain: Seconds | None = None,
         client: AsyncClient | None = None,
         workflow: bool = False,
-        strict: bool = False,
+        changed: Sequence[str] = (),
+        strict: bool = True,
         burst: bool = False,
         liveness_file: str | os.PathLike[str] | None = None,
         **ability: Unpack[Ability],
     ) -> None:
-        own = ("types", "concurrency", "drain", "client", "workflow", "strict", "burst", "liveness_file")
+        own = ("types", "concurrency", "drain", "client", "workflow", "changed", "strict", "burst", "liveness_file")
         check_ability(ability, "a worker", *own)
-        check_strict(workflow=workflow, strict=strict)
+        self._changed = changed_names(workflow=workflow, strict=strict, changed=changed)
         if not isinstance(concurrency, int | float) or concurrency < 1:
             raise ValueError(f"concurrency must be at least 1, got {concurrency!r}")
         refuse_generator(function)
-        self._function, self._concurrency, self._is_workflow, self._is_strict = function, concurrency, workflow, strict
+        self._function, self._concurrency, self._is_workflow = function, concurrency, workflow
         self._drain = None if drain is None else milliseconds("drain", drain) / 1000
         self._client = client or AsyncClient()
         self._adder = Client._of(self._client)
@@ -169,7 +170,7 @@ class Worker:
             return name
         made = functools.partial(Worker, concurrency=self._concurrency, drain=self._drain, client=self._client, **self._claims)
         made = functools.partial(made, burst=self._burst, liveness_file=self._liveness_file)
-        return functools.partial(made, workflow=self._is_workflow, strict=self._is_strict), (self._function, *self._queues)
+        return functools.partial(made, workflow=self._is_workflow, changed=self._changed), (self._function, *self._queues)
 
     def _function_for(self, job: AsyncClaimed) -> Callable[[Any], Any]:  # noqa: ARG002
         """Return the function that does a job."""
@@ -178,10 +179,10 @@ class Worker:
         return self._function
 
     def _run_workflow(self, job: Claimed) -> Any:
-        return job._claimed._begin_workflow(is_strict=self._is_strict).run(lambda: self._function(job))
+        return job._claimed._begin_workflow(self._changed).run(lambda: self._function(job))
 
     async def _run_workflow_async(self, job: AsyncClaimed) -> Any:
-        return await job._begin_workflow(is_strict=self._is_strict).run_async(lambda: self._function(job))
+        return await job._begin_workflow(self._changed).run_async(lambda: self._function(job))
 
     def _flushes(self) -> list[WorkerHook]:
         """Return the functions that send buffered traces."""
@@ -330,7 +331,7 @@ class _WorkerRun:
             flushing = job._workflow.saves.flush_now()
             await (flushing if job._is_async else self._threads.call(lambda: run_blocking(flushing)))
 
-        if behind := [it for it in self._under_way.values() if it._workflow and it._workflow.saves.is_behind]:
+        if behind := [it for it in self._under_way.values() if it._workflow and it._workflow.saves.has_unsaved]:
             tries = (asyncio.wait_for(flush(it), _FLUSH_TIMEOUT) for it in behind)
             asyncio.gather(*tries, return_exceptions=True).add_done_callback(lambda _: self._end_drain())
         else:
@@ -608,10 +609,12 @@ class _WorkerRun:
         for job, slot in zip(jobs, self._leases.enter([job.token for job in jobs]), strict=True):
             job._slot, job._begins_by, job._loop, job._pauses = slot, begins_by, self._loop, self._pauses
             job._log_thread, job._hook_thread = self._log_thread, self._hook_thread
+            job._thread_client = self._worker._adder._client
             lease, runs_once = job._raw["lease_expires_in_ms"] / 1000, job._max_attempts == 1
             limit = limits.get(job.type, 0)
             on_lost = functools.partial(self._on_lost, job)
             limit_at = [now + job._raw["run_max_ms"] / 1000] if "run_max_ms" in job._raw else []
+            job._limit_at = min([now + (limit or math.inf), *limit_at])
             held.append(((job.id, job.token, lease, now, slot, begins_by, limit, runs_once, *limit_at), on_lost))
         self._leases.hold(held)
         return jobs
@@ -663,14 +666,12 @@ class _WorkerRun:
     async def _do(self, job: AsyncClaimed) -> None:
         """Have the function do a job, free its slot for another, and report what came of it."""
         begun = monotonic()
-        if (outcome := await self._call(job, begun)) is None:
+        if (outcome := await self._call(job)) is None:
             # It waited for a job that took long, and has been requeued.
             self._mean_duration, self._was_late = max(self._mean_duration, _START_TIMEOUT), True
             self.jobs_left += 1
             return
         result, error = outcome
-        if error is None:
-            error = job._wait_error()
         lasted = monotonic() - begun
         # One slow job among many short ones says little.
         self._mean_duration = (
@@ -692,7 +693,7 @@ class _WorkerRun:
             self._unknown_jobs += 1
             self.jobs_left += 1
         elif log.isEnabledFor(logging.INFO):
-            end = (job._steps and job._steps.calls.end) or ("was requeued" if job._was_released else "completed")
+            end = (job._calls and job._calls.end) or ("was requeued" if job._was_released else "completed")
             log_for(job).info("job %s (%s) %s after %.3f s", job.id, job.type, end, lasted)
         if not job.is_settled and job.lost is None:
             await self._settle(job, result, error)
@@ -758,7 +759,7 @@ class _WorkerRun:
             await self._release_ready()
         return True
 
-    async def _call(self, job: AsyncClaimed, begun: float) -> tuple[Any, BaseException | None] | None:
+    async def _call(self, job: AsyncClaimed) -> tuple[Any, BaseException | None] | None:
         """Return what the function returns, or what it raises: whatever that is, the worker lives. `None`: it was too late."""
         function = self._worker._function_for(job)
         if _is_async(function):
@@ -767,7 +768,7 @@ class _WorkerRun:
         else:
             # The job's own calls come from that thread.
             job._client = self._worker._adder._client
-            outcome = await self._threads.call(lambda: Context().run(self._call_here, function, job, begun))
+            outcome = await self._threads.call(lambda: Context().run(self._call_here, function, job))
             job._client = self._client
             if outcome is None or not inspect.isawaitable(outcome[0]):
                 return outcome
@@ -780,12 +781,8 @@ class _WorkerRun:
         if self._idle_caches:
             restore_caches(self._idle_caches.pop())
         try:
-            try:
-                await read_omitted(job)
-                return await function(job), None
-            except Exception:
-                await self._before_failure(job, begun)
-                raise
+            await read_omitted(job)
+            return await function(job), None
         except BaseException as error:  # A function may raise anything, `SystemExit` and a `CancelledError` of its own as well.
             if self._has_given_up or (isinstance(error, asyncio.CancelledError) and this.cancelling() and job.lost is None):
                 raise
@@ -798,9 +795,7 @@ class _WorkerRun:
             if caches := save_caches():
                 self._idle_caches.append(caches)
 
-    def _call_here(
-        self, function: Callable[[Claimed], Any], job: AsyncClaimed, begun: float
-    ) -> tuple[Any, BaseException | None] | None:
+    def _call_here(self, function: Callable[[Claimed], Any], job: AsyncClaimed) -> tuple[Any, BaseException | None] | None:
         """Do the same for a function that blocks, in its thread."""
         if not self._may_begin(job):
             return None
@@ -811,17 +806,12 @@ class _WorkerRun:
         try:
             return (result := function(claimed)), None
         except BaseException as error:  # A function may raise anything, `SystemExit` and `StopIteration` as well.
-            run_blocking(self._before_failure(job, begun))
             return None, error
         finally:
             if caches := save_caches():
                 self._thread_caches[threading.get_ident()] = caches
             if not inspect.isawaitable(result):
                 job._return()
-
-    async def _before_failure(self, job: AsyncClaimed, begun: float) -> None:
-        if job._steps is not None:
-            await job._steps.before_failure(begun + self._worker._limits.get(job.type, float("inf")))
 
     def _may_begin(self, job: AsyncClaimed) -> bool:
         # A job that was requeued at the end of the run must not begin either.
@@ -935,7 +925,8 @@ def worker(
     drain: Seconds | None = None,
     client: AsyncClient | None = None,
     workflow: bool = False,
-    strict: bool = False,
+    changed: Sequence[str] = (),
+    strict: bool = True,
     burst: bool = False,
     liveness_file: str | os.PathLike[str] | None = None,
     **ability: Unpack[Ability],
@@ -950,6 +941,7 @@ def worker(
         drain=drain,
         client=client,
         workflow=workflow,
+        changed=changed,
         strict=strict,
         burst=burst,
         liveness_file=liveness_file,

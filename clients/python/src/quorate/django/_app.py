@@ -5,7 +5,8 @@ from __future__ import annotations
 import logging
 from collections import defaultdict
 from collections.abc import Callable
-from functools import cached_property
+from copy import copy
+from functools import cached_property, partial
 from importlib import import_module
 from typing import Any
 
@@ -25,7 +26,7 @@ from ..client import Claimed
 from ..errors import Refuse
 from ._attempt import manage_connections, run_attempt
 from ._convert import announce, is_django_job, result_of, task_of, type_of
-from ._settings import BackendSettings
+from ._settings import BackendSettings, changed_of
 
 _apps: dict[str, App] = {}
 #: The dotted paths of the tasks that this process has loaded, by their backend's alias.
@@ -93,12 +94,18 @@ class _DjangoApp(App):
             log_started(job._claimed)
         if job.type != type_of(task.module_path):
             raise Refuse(f"the job has the type {job.type}, but the task in its payload requires {type_of(task.module_path)}")
+        return self._run(task, changed_of(self._settings.options_for(task)), job)
+
+    def _run(self, task: Any, changed: tuple[str, ...] | None, job: Claimed) -> Any:
         with surround(self._hooks(job._claimed), job):
-            options = self._settings.options_for(task)
-            is_workflow, is_strict = bool(options.get("workflow")), bool(options.get("strict"))
-            return run_attempt(
-                task, job._claimed, is_workflow=is_workflow, is_strict=is_strict, shares_loop=self._has_worker_hooks
-            )
+            return run_attempt(task, job._claimed, changed=changed, shares_loop=self._has_worker_hooks)
+
+    def _previous_version(self, task: Any, function: Callable[..., Any]) -> tuple[str, Callable[[Any], Any]]:
+        if not (hasattr(task, "module_path") and self._settings.options_for(task).get("workflow")):
+            return super()._previous_version(task, function)
+        old = copy(task)
+        object.__setattr__(old, "func", function)  # A task is frozen, and a new task would be registered.
+        return type_of(task.module_path), partial(self._run, old, ())
 
     def _report_failure(self, *args: Any, **kwargs: Any) -> None:
         super()._report_failure(*args, **kwargs)

@@ -44,11 +44,14 @@ def manage_connections(_: Any) -> Iterator[None]:
         close_old_connections()
 
 
-def run_attempt(task: Any, job: AsyncClaimed, *, is_workflow: bool, is_strict: bool, shares_loop: bool) -> Any:
-    """Run a task in the job's thread, and return its result. With `shares_loop`, coroutines run on the worker's loop."""
+def run_attempt(task: Any, job: AsyncClaimed, *, changed: tuple[str, ...] | None, shares_loop: bool) -> Any:
+    """Run a task in the job's thread, and return its result. With `shares_loop`, coroutines run on the worker's loop.
+
+    Only a workflow has `changed`.
+    """
 
     def announce_failure(error: BaseException) -> None:
-        if not result.is_finished:
+        if not (result.is_finished or job._is_replay_check):
             result.errors.append(error_of(task, error_text(error, job._masked)))
             announce("task_finished", result, status=statuses.FAILED, finished_at=timezone.now())
 
@@ -62,7 +65,7 @@ def run_attempt(task: Any, job: AsyncClaimed, *, is_workflow: bool, is_strict: b
     job._failure_hooks += (surround([manage_connections], job)(announce_failure),)
     try:
         call = partial(_call, task, result, job, job._loop if shares_loop else None)
-        value = job._begin_workflow(is_strict=is_strict).run(call) if is_workflow else call()
+        value = call() if changed is None else job._begin_workflow(changed).run(call)
     except BaseException as error:
         job._error_text = error_text(error, job._masked)
         if not (job._has_timed_out or is_suspension(error)):

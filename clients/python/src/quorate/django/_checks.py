@@ -21,7 +21,7 @@ from ..errors import QuorateError
 from ..jobs import as_sent
 from ._backend import QuorateBackend
 from ._convert import package_of
-from ._settings import BackendSettings
+from ._settings import WORKFLOW_OPTIONS, BackendSettings
 
 
 def check_settings(**_: Any) -> Iterator[Any]:
@@ -34,7 +34,7 @@ def check_settings(**_: Any) -> Iterator[Any]:
         try:
             backend = BackendSettings(params)
             for options in (backend.defaults, *backend.overrides.values()):
-                validated(as_sent(None, {name: it for name, it in options.items() if name not in ("workflow", "strict")}))
+                validated(as_sent(None, {name: it for name, it in options.items() if name not in WORKFLOW_OPTIONS}))
         except (ImproperlyConfigured, QuorateError, TypeError, ValueError) as error:
             yield checks.Error(str(error), obj=where, id="quorate.E001")
             continue

@@ -24,6 +24,7 @@ from .._json import encoded
 from .._multidicts import checked_multidicts
 from .._validation import problem_of
 from ..jobs import Job, has_succeeded, milliseconds
+from ._settings import WORKFLOW_OPTIONS
 
 #: The two packages with Django's task API. Each has its own classes and signals.
 PACKAGES = ("django.tasks", "django_tasks")
@@ -70,7 +71,7 @@ def as_job(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any], options: M
     # Rounding away from 0 keeps the priorities 1 and -1 apart from the default.
     priority = 50 + int(task.priority + (task.priority > 0)) // 2
     run_at = timezone.make_aware(run_at) if run_at and timezone.is_naive(run_at) else run_at
-    job = {name: it for name, it in options.items() if name not in ("workflow", "strict")}
+    job = {name: it for name, it in options.items() if name not in WORKFLOW_OPTIONS}
     if run_at and job.get("expires_in"):
         # The servers count from the add, but one setting serves tasks with any `run_after`.
         job["expires_in"] = milliseconds("expires_in", job["expires_in"]) / 1000 + max(run_at.timestamp() - time.time(), 0)

@@ -9,12 +9,14 @@ from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 
 from .._options import check_options, closest, warn_ignored
-from .._workflow import check_strict
+from .._path import changed_names
 from ..jobs import merged_options, milliseconds
 
 _ENTRY = ("BACKEND", "QUEUES", "OPTIONS")
 _CLIENT = ("addresses", "access_token", "access_token_file", "ca_file", "timeout")
 _JOB = ("max_attempts", "retry_for", "backoff", "run_max", "lease", "expires_in", "group", "share", "needs", "tags")
+#: The options that belong to a task's function, not to its jobs.
+WORKFLOW_OPTIONS = ("workflow", "changed", "strict")
 _OPTIONS = (*_CLIENT, *_JOB, "enqueue_on_commit", "database", "outbox", "tasks")
 #: Names for which Django has its own way.
 _DJANGO_NAMES = {
@@ -37,7 +39,7 @@ class BackendSettings:
             tasks = _mapping(options.get("tasks", {}), "OPTIONS['tasks']")
             #: The options of single tasks, by dotted path.
             self.overrides = {path: task_options(it, f"OPTIONS['tasks'][{path!r}]") for path, it in tasks.items()}
-        except TypeError as error:
+        except (TypeError, ValueError) as error:
             raise ImproperlyConfigured(str(error)) from None
         self.queues: list[str] = list(params.get("QUEUES", ["default"]))
         self.client = {name: options[name] for name in _CLIENT if options.get(name) is not None}
@@ -65,13 +67,22 @@ class BackendSettings:
         """Return all of a task's options: the backend's, then the decorator's, then those for its path."""
         own = merged_options(self.defaults, getattr(task, "job_options", {}))
         options = merged_options(own, self.overrides.get(task.module_path, {}))
-        check_strict(workflow=options.get("workflow"), strict=options.get("strict"))
+        changed_of(options)
         return options
 
 
 def task_options(given: Any, where: str) -> dict[str, Any]:
     """Return the options of one task. Raises `TypeError` for an unknown name."""
-    return _checked(given, (*_JOB, "workflow", "strict"), where)
+    options = _checked(given, (*_JOB, *WORKFLOW_OPTIONS), where)
+    changed_of(options | {"workflow": True})  # The decorator and the settings may each have one of the options.
+    return options
+
+
+def changed_of(options: Mapping[str, Any]) -> tuple[str, ...] | None:
+    """Return the changed names of a workflow, or `None` for another task. Raises `TypeError` or `ValueError`."""
+    is_workflow = options.get("workflow")
+    names = changed_names(workflow=is_workflow, strict=options.get("strict"), changed=options.get("changed"))
+    return names if is_workflow else None
 
 
 def _check_entry(params: Mapping[str, Any]) -> None:
