@@ -37,7 +37,7 @@ test("a batch shows its progress, links to a failed child and back, and is cance
   assert.match(await panel.innerText(), /2 of 4 finished\s+Completed\s+1\s+Failed\s+1\s+Unfinished\s+2/);
   assert.deepEqual(await panel.locator(".bar i").evaluateAll((parts) => parts.map(({ style }) => style.width)), ["25%", "25%"]);
   assert.deepEqual(await buttons(page), ["Cancel…"]);
-  assert.doesNotMatch(await page.locator("main").innerText(), /\d,\d{3} d|signal|times out/i);
+  assert.doesNotMatch(await page.locator("main").innerText(), /\d,\d{3} d|message|times out/i);
   await page.evaluate(axe.source);
   assert.deepEqual(await page.evaluate("axe.run().then(({ violations }) => violations.map(({ id }) => id))"), []);
 
@@ -57,7 +57,7 @@ test("a batch shows its progress, links to a failed child and back, and is cance
   assert.deepEqual(await buttons(page), []);
 });
 
-test("a waiting parent fits a phone and takes no signal, and a completed one links to its children", async (t) => {
+test("a waiting parent fits a phone and takes no message, and a completed one links to its children", async (t) => {
   const name = "<img/src=x/onerror=alert(1)>".padEnd(256, "w");
   await cluster.post("/work/add", { work_id: "album", queue: "album", payload: {} });
   const call = await claim("album");

@@ -1,4 +1,4 @@
-// Jobs that resume: steps, checkpoints, waits, signals and messages.
+// Jobs that resume: steps, checkpoints, waits and messages.
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { button, fill, launchChromium, openPage, press, see } from "./support/browser.js";
@@ -29,7 +29,7 @@ async function claim(work_id) {
   return (verb, body) => cluster.post(`/work/${verb}`, { work_id, token, ...body });
 }
 
-test("a waiting job shows what it has saved, and takes its signal", async (t) => {
+test("a waiting job shows what it has saved, and takes its message", async (t) => {
   const call = await hold("order");
   for (let n = 0; n < 12; n++) await call("save", { step: `part ${n}`, value: n });
   await call("save", { number: 1, value: { epoch: 41 } });
@@ -37,23 +37,25 @@ test("a waiting job shows what it has saved, and takes its signal", async (t) =>
   const page = await open(t, "jobs?state=scheduled");
   await see(page, "no deadline");
   await page.getByRole("link", { name: "order", exact: true }).click();
-  await see(page, "Waiting for the signal “approval”.");
+  await see(page, "Waiting for a message with the topic “approval”.");
   await see(page.getByRole("region", { name: "Last checkpoint" }), "epoch");
   await press(page, "Show all 12");
   await see(page, "part 0");
   assert.doesNotMatch(await page.locator("main").innerText(), /\d,\d{3} d|Run now|Start over/);
-  await press(page, "Send signal…");
+  await press(page, "Send message…");
   await fill(page, { Value: "yes" });
-  await press(page, "Send the signal");
+  await press(page, "Send the message");
   await see(page, "The value isn't valid JSON");
   await fill(page, { Value: '{"by": "ann"}' });
-  assert.equal(await page.locator("dialog .command code").innerText(), `queue signal order approval --value '{"by":"ann"}'`);
-  await press(page, "Send the signal");
-  await see(page, "signal received");
-  assert.deepEqual((await saved("order")).waits.approval.value, { by: "ann" });
+  assert.equal(await page.locator("dialog .command code").innerText(), `queue send order approval --value '{"by":"ann"}'`);
+  await press(page, "Send the message");
+  await see(page, "Message sent to");
+  const resumed = await claim("order");
+  assert.deepEqual((await resumed("wait", { name: "approval" })).value, { by: "ann" });
+  await see(page, "message received");
 });
 
-test("any name fits a phone, a signal needs no value, and a sleep can be ended", async (t) => {
+test("any name fits a phone, a message needs no value, and a sleep can be ended", async (t) => {
   await (
     await hold("phone")
   )("wait", { name: HOSTILE, timeout_ms: 12_600_000 });
@@ -64,10 +66,12 @@ test("any name fits a phone, a signal needs no value, and a sleep can be ended",
   await see(page, "It times out in 3 h.");
   await page.locator(".callout").waitFor();
   await assertFits(page);
-  await press(page, "Send signal…");
-  await press(page, "Send the signal");
-  await see(page, "signal received");
-  assert.equal((await saved("phone")).waits[HOSTILE].value, null);
+  await press(page, "Send message…");
+  await press(page, "Send the message");
+  await see(page, "Message sent to");
+  const resumed = await claim("phone");
+  const { status, value = null } = await resumed("wait", { name: HOSTILE });
+  assert.deepEqual([status, value], ["signalled", null]);
   await page.goto(`${cluster.page}#/jobs/nap`);
   await press(page, "Wake now");
   await see(page, "woken early");
@@ -81,7 +85,7 @@ test("Retry keeps the steps, and Start over forgets them", async (t) => {
   await cluster.post("/work/cancel", { work_id: "train" });
   const page = await open(t, "jobs/train");
   await see(page, "interrupted");
-  assert.equal(await button(page, "Send signal…").count(), 0);
+  assert.equal(await button(page, "Send message…").count(), 0);
   await press(page, "Retry");
   await see(page, "Pending, added");
   assert.deepEqual((await saved("train")).steps, { download: 1 });
@@ -102,16 +106,15 @@ test("a workflow shows its failed steps, unread messages and restarts", async (t
   await failStep(call, "ship");
   await failStep(call, HOSTILE, { type: HOSTILE, message: HOSTILE, attempt: 1, final: false, retry_in_ms: 12_600_000 });
   for (const topic of ["chekout", "chekout"]) await cluster.post("/work/send", { work_id: "cart", topic });
-  await cluster.post("/work/signal", { work_id: "cart", name: "aproval" });
   await call("wait", { name: "update", workflow: true, topics: ["checkout", HOSTILE] });
   const page = await open(t, "jobs/cart", { viewport: { width: 390, height: 800 } });
   await see(page, "Waiting for a message with the topic “checkout” or");
   for (const text of ["CarrierError: no such address", "attempt 3", `${HOSTILE}: ${HOSTILE}`, "The next attempt is in 3"]) {
     await see(page.getByRole("region", { name: "Failed steps" }), text);
   }
-  for (const text of ["signal received, unread", "1 restart"]) await see(page, text);
+  await see(page, "1 restart");
   assert.equal(await page.getByRole("region", { name: "Unread messages" }).getByText("chekout").count(), 2);
-  assert.deepEqual([await button(page, "Send signal…").count(), await page.locator("main img").count()], [0, 0]);
+  assert.equal(await page.locator("main img").count(), 0);
   await assertFits(page);
   await press(page, "Send message…");
   await fill(page, { Value: "7" });
@@ -126,7 +129,7 @@ test("a workflow shows its failed steps, unread messages and restarts", async (t
   await see(page.getByRole("dialog"), "A workflow repeats every step");
 });
 
-test("a failed workflow shows which steps a retry runs again, and retries one", async (t) => {
+test("a failed workflow shows which steps a retry runs again, and forces a retry only after consent", async (t) => {
   const call = await hold("saga");
   for (const step of ["ship", "refund"]) await failStep(call, step);
   await call("fail", { error: "step refund failed", retry: false, forget: ["refund"] });
@@ -135,10 +138,56 @@ test("a failed workflow shows which steps a retry runs again, and retries one", 
   await see(rows.filter({ hasText: "ship" }), "replays this error");
   await see(rows.filter({ hasText: "refund" }), "runs this step again");
   await press(rows.filter({ hasText: "ship" }), "Retry this step…");
-  await see(page.getByRole("dialog"), "a refund or another compensation");
   await press(page, "Retry the step");
+  await see(page.getByRole("dialog").getByRole("listitem"), "refund");
+  assert.ok(await button(page, "Force the retry").isDisabled());
+  assert.equal(await page.locator("dialog .command code").innerText(), "queue retry saga --only=ship --force");
+  await press(page, "Close");
+
+  await press(page, "Start over…");
+  await press(page, "Forget and retry");
+  await see(page.getByRole("dialog"), "saga has already handled a failure");
+  await press(page, "Close");
+  assert.equal((await cluster.get("/work/get/saga")).state, "failed");
+
+  await press(rows.filter({ hasText: "ship" }), "Retry this step…");
+  await press(page, "Retry the step");
+  await page.getByRole("checkbox", { name: "I have checked these steps" }).check();
+  await press(page, "Force the retry");
   await see(page, "saga retried");
   assert.deepEqual(Object.keys((await saved("saga?workflow=true")).errors), ["refund"]);
+});
+
+test("a stopped workflow shows its reason and its started step, is a problem, and can be retried", async (t) => {
+  let call = await hold("deployed");
+  await call("proceed", { step: HOSTILE, called: [] });
+  await call("release");
+  const stop = async () => {
+    call = await claim("deployed");
+    assert.equal((await call("proceed", { step: "ship", called: [] })).status, "stopped");
+  };
+  // Each stop doubles the delay, so that the job stays scheduled during the test.
+  for (let stops = 0; stops < 8; stops++) {
+    await stop();
+    await cluster.post("/work/retry", { work_id: "deployed" });
+  }
+  await stop();
+  const page = await open(t, "overview", { viewport: { width: 390, height: 800 } });
+  await see(page.locator("main"), "1 workflow is stopped");
+  await page.getByRole("link", { name: "Show scheduled jobs" }).click();
+  await page.getByRole("link", { name: "deployed", exact: true }).click();
+  await see(page.getByRole("region", { name: "Stopped" }), /Roll the code back.*changed/s);
+  await see(page.getByRole("region", { name: "Started steps" }), "interrupted");
+  assert.deepEqual([await button(page, "Run now").count(), await page.locator("main img").count()], [0, 0]);
+  await assertFits(page);
+  await press(page, "Retry now");
+  await see(page, "deployed retried");
+
+  call = await claim("deployed");
+  await call("proceed", { step: HOSTILE, called: [] });
+  await call("proceed", { step: "ship", called: [["step", HOSTILE]], save: { step: HOSTILE, value: 1 } });
+  await see(page.getByRole("region", { name: "Started steps" }), "no outcome yet");
+  await page.getByRole("region", { name: "Stopped" }).waitFor({ state: "detached" });
 });
 
 test("a job shows its task, arguments and steps, and their markup stays text", async (t) => {
@@ -176,7 +225,7 @@ test("a sleep is no attempt, and an earlier error is no outcome", async (t) => {
   await call("wait", { name: "nap", sleep: true, timeout_ms: "1h" });
   const page = await open(t, "jobs?queue=late");
   await see(page.getByRole("cell"), "waiting at “nap”");
-  await cluster.post("/work/signal", { work_id: "late", name: "nap" });
+  await cluster.post("/work/wake", { work_id: "late", name: "nap" });
   call = await claim("late");
   await call("complete");
   await page.goto(`${cluster.page}#/jobs/late`);

@@ -32,6 +32,12 @@ export interface Confirmation {
   text: string;
   /** The error that the jobs failed with. */
   error?: string;
+  /** The server's refusal, which this action overrides. */
+  refusal?: string;
+  /** A list below the text. */
+  names?: string[];
+  /** The label of a checkbox that the user must tick. */
+  consent?: string;
   button: string;
   /** A job to retry first, and the button that then retries the others. */
   trial?: { workId: string; button: string };

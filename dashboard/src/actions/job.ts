@@ -6,7 +6,7 @@ import type { GetResponse, Job, RetryRequest } from "../api/types.gen";
 import { command, flags } from "../text/command";
 import { capitalize, shortKey } from "../text/format";
 import { parseWholeNumber } from "../text/parse";
-import { OverridableError, type Action, type Form } from "./action";
+import { OverridableError, type Action, type Confirmation, type Form } from "./action";
 import { VERBS, type Verb } from "./bulk";
 
 const CALLS = { retry: "POST /work/retry", cancel: "POST /work/cancel", discard: "POST /work/discard" } as const;
@@ -27,8 +27,6 @@ function effectOnChildren(verb: Verb, job: Job): string {
   return `Its failed, cancelled and expired children are retried too${exception}. Completed children don't run again.`;
 }
 
-/** The warning for a retry that makes a job forget an outcome. */
-const COMPENSATIONS = "If the job has made a refund or another compensation, add a new job instead: this one would go on as if it hadn't.";
 /** Nothing shows whether a completed job had steps, so every one gets this. */
 const RUNS_AGAIN = "It has completed, so all its work is done again. A workflow repeats every step, even if it had refunded the first run.";
 
@@ -49,36 +47,68 @@ export function jobAction(verb: Verb, job: GetResponse): Action {
   };
 }
 
-/** What a retry forgets, beside the errors that the job hasn't acted on. */
-type Forgotten = Pick<RetryRequest, "fresh" | "only">;
+/** What a retry forgets, beside the errors that the job hasn't acted on, and the refusals that the user has overridden. */
+type RetryOptions = Pick<RetryRequest, "fresh" | "only" | "force" | "ignore_dependencies">;
 
-const retryFlags = ({ fresh, only = [] }: Forgotten) => [...(fresh ? ["--fresh"] : []), ...only.map((name) => `--only=${name}`)];
+function retryCommand(work_id: string, { fresh, only = [], force, ignore_dependencies }: RetryOptions): string {
+  const switches = Object.entries({ "--ignore-dependencies": ignore_dependencies, "--fresh": fresh, "--force": force });
+  const chosen = switches.filter(([, isOn]) => isOn).map(([flag]) => flag);
+  return command("retry", work_id, ...only.map((name) => `--only=${name}`), ...chosen);
+}
 
-async function retry(work_id: string, forgotten: Forgotten = {}) {
+async function retry(work_id: string, options: RetryOptions = {}) {
   try {
-    await call(CALLS.retry, {}, { work_id, ...forgotten });
+    await call(CALLS.retry, {}, { work_id, ...options });
   } catch (error) {
-    if (!(error instanceof CallError) || error.details?.field !== "ignore_dependencies") throw error;
-    throw new OverridableError(error.message, retryIgnoringDependencies(work_id, forgotten));
+    if (!(error instanceof CallError)) throw error;
+    const { field, later_steps } = error.details ?? {};
+    if (Array.isArray(later_steps))
+      throw new OverridableError(error.message, forceRetry(work_id, options, error.message, later_steps.map(String)));
+    if (field === "ignore_dependencies") throw new OverridableError(error.message, retryIgnoringDependencies(work_id, options));
+    throw error;
   }
 }
 
-function retryIgnoringDependencies(work_id: string, forgotten: Forgotten): Action {
+function retryAnyway(work_id: string, options: RetryOptions, confirm: Confirmation): Action {
   return {
     label: "Retry anyway…",
     tone: "danger",
     requires: CALLS.retry,
-    command: command("retry", work_id, "--ignore-dependencies", ...retryFlags(forgotten)),
-    confirm: {
-      title: `Retry ${work_id} without its dependencies?`,
-      text:
-        "A job that it depends on expired or became a dead letter, and can't be retried any more. " +
-        "This job would run without that work.",
-      button: "Ignore dependencies and retry",
-    },
-    run: () => call(CALLS.retry, {}, { work_id, ...forgotten, ignore_dependencies: true }).then(() => `${work_id} retried`),
+    command: retryCommand(work_id, options),
+    confirm,
+    run: () => retry(work_id, options).then(() => `${work_id} retried`),
   };
 }
+
+function retryIgnoringDependencies(work_id: string, options: RetryOptions): Action {
+  const confirm = {
+    title: `Retry ${work_id} without its dependencies?`,
+    text: "A job that it depends on expired or became a dead letter, and can't be retried any more. This job would run without that work.",
+    button: "Ignore dependencies and retry",
+  };
+  return retryAnyway(work_id, { ...options, ignore_dependencies: true }, confirm);
+}
+
+function forceRetry(work_id: string, options: RetryOptions, refusal: string, laterSteps: string[]): Action {
+  const confirm = {
+    title: `${work_id} has already handled a failure`,
+    refusal,
+    text: "A retry doesn't undo the steps that began after the failure:",
+    names: laterSteps,
+    consent: "I have checked these steps, and the job may take another path",
+    button: "Force the retry",
+  };
+  return retryAnyway(work_id, { ...options, force: true }, confirm);
+}
+
+/** The server also retries a stopped job by itself, at growing intervals. */
+export const retryStoppedJob = (work_id: string): Action => ({
+  label: "Retry now",
+  tone: "primary",
+  requires: CALLS.retry,
+  command: command("retry", work_id),
+  run: () => retry(work_id).then(() => `${work_id} retried`),
+});
 
 export function startJobOver({ work_id, children }: GetResponse): Action {
   return {
@@ -89,9 +119,9 @@ export function startJobOver({ work_id, children }: GetResponse): Action {
     confirm: {
       title: `Start ${work_id} over?`,
       text:
-        "The job forgets its steps, checkpoint and signals, so every step runs again. " +
+        "The job forgets its steps, checkpoint and received messages, so every step runs again. " +
         (children ? "Its unfinished children are cancelled, and it adds all of its children again. " : "") +
-        `To resume where it stopped, use Retry. ${COMPENSATIONS}`,
+        "To resume where it stopped, use Retry.",
       button: "Forget and retry",
     },
     run: () => retry(work_id, { fresh: true }).then(() => `${work_id} starts over`),
@@ -100,23 +130,22 @@ export function startJobOver({ work_id, children }: GetResponse): Action {
 
 /** Runs one failed step, or the unsuccessful children of one set, again. */
 export function retryOnly(work_id: string, name: string, what: "step" | "children"): Action {
-  const forgotten = { only: [name] };
+  const options = { only: [name] };
   return {
     label: what === "step" ? "Retry this step…" : "Retry these children…",
     requires: CALLS.retry,
-    command: command("retry", work_id, ...retryFlags(forgotten)),
+    command: retryCommand(work_id, options),
     confirm: {
       title: `Retry “${shortKey(name)}” of ${work_id}?`,
-      text: `${what === "step" ? "This step runs" : "Its unsuccessful children run"} again, and all other outcomes stay. ${COMPENSATIONS}`,
+      text: `${what === "step" ? "This step runs" : "Its unsuccessful children run"} again, and all other outcomes stay.`,
       button: `Retry the ${what}`,
     },
-    run: () => retry(work_id, forgotten).then(() => `${work_id} retried`),
+    run: () => retry(work_id, options).then(() => `${work_id} retried`),
   };
 }
 
-/** The command that sends a signal or a message. */
-function deliveryCommand(verb: string, work_id: string, name: string, value?: unknown): string {
-  const options = flags({ value: JSON.stringify(value) });
+/** A command with a job's id and a name, which may start with a hyphen. */
+function commandWithName(verb: string, work_id: string, name: string, options: string[] = []): string {
   return command(verb, ...(name.startsWith("-") ? [...options, "--", work_id, name] : [work_id, name, ...options]));
 }
 
@@ -138,37 +167,18 @@ export function sendMessage(work_id: string, topics: string[]): Form<"topic" | "
     toAction({ topic, ...values }) {
       const value = values.value ? parsePayload(values.value, "value") : undefined;
       return {
-        command: deliveryCommand("send", work_id, topic, value),
+        command: commandWithName("send", work_id, topic, flags({ value: JSON.stringify(value) })),
         run: () => call("POST /work/send", {}, { work_id, topic, value, key }).then(() => `Message sent to ${work_id}`),
       };
     },
   };
 }
 
-function signal(work_id: string, name: string, value?: unknown): Pick<Action, "command" | "run"> {
-  return {
-    command: deliveryCommand("signal", work_id, name, value),
-    run: () => call("POST /work/signal", {}, { work_id, name, value }).then(() => `Signal sent to ${work_id}`),
-  };
-}
-
-export function sendSignal(work_id: string, name: string): Form<"value"> {
-  return {
-    label: "Send signal…",
-    tone: "primary",
-    requires: "POST /work/signal",
-    title: `Send “${shortKey(name)}” to ${work_id}`,
-    button: "Send the signal",
-    fields: { value: { label: "Value (JSON, optional)", kind: "json" } },
-    toAction: ({ value }) => signal(work_id, name, value ? parsePayload(value, "value") : undefined),
-  };
-}
-
-/** A signal with a sleep's name ends that sleep. */
 export const wakeJob = (work_id: string, name: string): Action => ({
   label: "Wake now",
-  requires: "POST /work/signal",
-  ...signal(work_id, name),
+  requires: "POST /work/wake",
+  command: commandWithName("wake", work_id, name),
+  run: () => call("POST /work/wake", {}, { work_id, name }).then(() => `${work_id} woken`),
 });
 
 export function moveJobBack(work_id: string, source: string): Action {

@@ -18,7 +18,7 @@ export const isBatch = ({ work_type }: Job) => work_type === "quorate.batch";
 /** During a disk or memory shortage, the server records `-` instead of an attempt's worker. */
 export const knownWorker = (nodeId: string | undefined) => (nodeId === "-" ? undefined : nodeId);
 
-/** A job that waits for a signal without a timeout is scheduled 100 years ahead. */
+/** A job that waits for a message without a timeout is scheduled 100 years ahead. */
 export const hasNoDeadline = ({ state, run_at_ms = 0 }: Job) => state === "scheduled" && run_at_ms > Date.now() + 50 * 365 * 86_400_000;
 
 export type Counts = Partial<Record<JobState, number>>;

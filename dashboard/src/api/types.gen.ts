@@ -748,6 +748,7 @@ export type RequestId = string;
 
 export type RetryRequest = {
   dry_run?: boolean;
+  force?: boolean;
   fresh?: boolean;
   from?: StepName;
   ignore_dependencies?: boolean;
@@ -805,7 +806,9 @@ export type SavedSummary = {
   failed_steps?: Array<FailedStep>;
   number: number;
   restarts?: number;
+  started_steps?: Array<StepName>;
   steps: Array<StepSummary>;
+  stopped?: StopSummary;
   unread_messages?: Array<UnreadMessage>;
   waiting_for: (StepName | null);
   waits: Array<WaitSummary>;
@@ -969,25 +972,19 @@ export type SharesResponse = {
   shares: Array<LimitedShare>;
 };
 
-export type SignalRequest = {
-  name: StepName;
-  value?: unknown;
-  work_id: JobId;
-};
-
-export type SignalResponse = {
-  duplicate?: boolean;
-  rev: Rev;
-  status: WaitStatus;
-  work_id: JobId;
-};
-
 export type StepName = string;
 
 export type StepSummary = {
   bytes: number;
   name: StepName;
   saved_at_ms: number;
+};
+
+export type StopSummary = {
+  call: (StepName | null);
+  missed: StepName;
+  reason: string;
+  since_ms: number;
 };
 
 export type Swim = {
@@ -1065,8 +1062,18 @@ export type WaitSummary = {
   sleep: boolean;
   status: WaitStatus;
   topics?: Array<StepName>;
-  unread?: boolean;
   until_ms: number | null;
+};
+
+export type WakeRequest = {
+  name: StepName;
+  work_id: JobId;
+};
+
+export type WakeResponse = {
+  duplicate: boolean;
+  rev: Rev;
+  work_id: JobId;
 };
 
 export type WhyCode = "ended" | "leased" | "delayed" | "blocked" | "group" | "paused" | "max_leased" | "rate" | "turn" | "reserved" | "no_fit" | "nobody_asks" | "next" | "empty" | "other";
@@ -1518,11 +1525,11 @@ export interface Calls {
     body: SendRequest;
     answer: SendResponse;
   };
-  "POST /work/signal": {
+  "POST /work/wake": {
     parameters: {
     };
-    body: SignalRequest;
-    answer: SignalResponse;
+    body: WakeRequest;
+    answer: WakeResponse;
   };
   "GET /work/why/{work_id}": {
     parameters: {
@@ -1607,7 +1614,7 @@ export const SCOPES: Record<keyof Calls, Scope[]> = {
   "POST /work/retry": ["work","manage"],
   "GET /work/saved/{work_id}": ["read","claim"],
   "POST /work/send": ["work","manage"],
-  "POST /work/signal": ["work","manage"],
+  "POST /work/wake": ["work","manage"],
   "GET /work/why/{work_id}": ["read"],
   "GET /workers": ["read"],
   "GET /workers/{node_id}": ["read"],

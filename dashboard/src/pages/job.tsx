@@ -1,6 +1,6 @@
 // One job: its timeline, error, output, payload and attempts.
 import { groupAction } from "../actions/bulk";
-import { editJob, jobAction, moveJobBack, runJobNow, sendMessage, sendSignal, startJobOver, wakeJob } from "../actions/job";
+import { editJob, jobAction, moveJobBack, retryStoppedJob, runJobNow, sendMessage, startJobOver, wakeJob } from "../actions/job";
 import { CAN_MOVE_BACK, ENDED, fractionOf, HELD, isBatch, knownWorker, PARENT_TAG, WAITING } from "../api/jobs";
 import { pretty } from "../api/json";
 import { STALE, useLive } from "../api/live";
@@ -10,6 +10,7 @@ import { groupQuery, useErrorGroups } from "../parts/error-groups";
 import { JobName } from "../parts/job-name";
 import { Output } from "../parts/output";
 import { Saved, Topics } from "../parts/saved";
+import { Stopped } from "../parts/stopped";
 import { Timeline } from "../parts/timeline";
 import { href } from "../router";
 import { command } from "../text/command";
@@ -50,8 +51,11 @@ export function JobPage({ name: id }: { name: string }) {
   }
   const { state, attempts, depends_min, dead_letter_of, saved } = job;
   const wait = saved?.waits.find(({ name }) => name === saved.waiting_for);
+  const stopped = ENDED.includes(state) ? undefined : saved?.stopped;
   const lastStep = saved?.steps.at(-1);
   const problem = currentError(job);
+  // The page already shows why a job is stopped, and when it is tried again.
+  const reasons = why?.reasons.filter(({ code, subcode }) => !(stopped && (subcode === "stopped" || code === "delayed")));
   const parent = job.tags[PARENT_TAG];
   const isWorkerJob = !isBatch(job);
   return (
@@ -62,7 +66,13 @@ export function JobPage({ name: id }: { name: string }) {
             <span class="id">
               {id} <CopyButton text={id} label="Copy the id" />
             </span>{" "}
-            {isWaiting && !isWorkerJob ? "Waiting for its children." : wait ? <Waiting wait={wait} /> : <Summary job={job} />}
+            {isWaiting && !isWorkerJob ? (
+              "Waiting for its children."
+            ) : wait ? (
+              <Waiting wait={wait} />
+            ) : (
+              <Summary job={job} isStopped={!!stopped} />
+            )}
             {lastStep && (HELD.includes(state) || state === "failed") && (
               <>
                 {" "}
@@ -94,18 +104,16 @@ export function JobPage({ name: id }: { name: string }) {
           <ActionButton action={jobAction("retry", job)} />
         )}
         {ENDED.includes(state) && state !== "completed" && saved && isWorkerJob && <ActionButton action={startJobOver(job)} />}
-        {wait && !wait.topics && !wait.children && (
-          <ActionButton action={wait.sleep ? wakeJob(id, wait.name) : sendSignal(id, wait.name)} />
-        )}
-        {wait?.topics && <ActionButton action={sendMessage(id, wait.topics)} />}
-        {state === "scheduled" && !wait && isWorkerJob && <ActionButton action={runJobNow(id)} />}
+        {wait && !wait.children && <ActionButton action={wait.sleep ? wakeJob(id, wait.name) : sendMessage(id, topicsOf(wait))} />}
+        {state === "scheduled" && !wait && isWorkerJob && <ActionButton action={stopped ? retryStoppedJob(id) : runJobNow(id)} />}
         {(isWaiting || state === "failed") && isWorkerJob && <ActionButton action={editJob(job)} />}
         {!ENDED.includes(state) && <ActionButton action={jobAction("cancel", job)} />}
         {state === "failed" && <ActionButton action={jobAction("discard", job)} />}
       </Header>
-      {why && (
+      {stopped && <Stopped stopped={stopped} />}
+      {!!reasons?.length && (
         <p class="callout">
-          <Reasons reasons={why.reasons} />
+          <Reasons reasons={reasons} />
         </p>
       )}
       <Timeline key={id} job={job} saved={saved} wait={wait} />
@@ -155,7 +163,7 @@ const ErrorText = ({ error }: { error: string }) => (
   </pre>
 );
 
-function Summary({ job }: { job: Job }) {
+function Summary({ job, isStopped }: { job: Job; isStopped: boolean }) {
   const { state, attempt = 0, attempts, ended_at_ms, added_at_ms, run_at_ms } = job;
   const last = attempts.at(-1);
   if (ENDED.includes(state))
@@ -171,10 +179,11 @@ function Summary({ job }: { job: Job }) {
         {capitalize(state)} on {last.node_id}, which claimed it <Time at={last.claimed_at_ms} />.
       </>
     );
+  const plan = isStopped ? "Stopped. Trying again at" : currentError(job) ? "Retrying at" : "Scheduled for";
   if (state === "scheduled")
     return (
       <>
-        {currentError(job) ? "Retrying at" : "Scheduled for"} <Time at={run_at_ms} as="minutes" />, <Time at={run_at_ms} />.
+        {plan} <Time at={run_at_ms} as="minutes" />, <Time at={run_at_ms} />.
       </>
     );
   return (
@@ -184,16 +193,20 @@ function Summary({ job }: { job: Job }) {
   );
 }
 
-function Waiting({ wait: { name, sleep, topics, children, until_ms } }: { wait: WaitSummary }) {
+/** A wait without topics takes a message whose topic is its name. */
+const topicsOf = ({ name, topics }: WaitSummary) => topics ?? [name];
+
+function Waiting({ wait }: { wait: WaitSummary }) {
+  const { name, sleep, children, until_ms } = wait;
   return (
     <>
-      {topics ? (
+      {sleep || children ? (
         <>
-          Waiting for a message with the topic <Topics topics={topics} />
+          {sleep ? "Sleeping at" : "Waiting for the children of"} “<LongKey text={name} />”
         </>
       ) : (
         <>
-          {sleep ? "Sleeping at" : children ? "Waiting for the children of" : "Waiting for the signal"} “<LongKey text={name} />”
+          Waiting for a message with the topic <Topics topics={topicsOf(wait)} />
         </>
       )}
       {until_ms && (

@@ -2,7 +2,7 @@
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import { retryOnly } from "../actions/job";
-import { ENDED } from "../api/jobs";
+import { ENDED, HELD } from "../api/jobs";
 import { pretty } from "../api/json";
 import { useLive } from "../api/live";
 import type { Attempt, FailedStep, Job, JobState, SavedSummary, WaitSummary } from "../api/types.gen";
@@ -76,7 +76,12 @@ export function Saved({ job: { work_id, state, attempts }, saved }: { job: Job; 
         )}
       />
       <Entries
-        title="Waits and signals"
+        title="Started steps"
+        entries={(saved.started_steps ?? []).map((name) => ({ name }))}
+        detail={() => (HELD.includes(state) ? "no outcome yet" : "interrupted, and may have taken effect")}
+      />
+      <Entries
+        title="Waits"
         entries={waits}
         detail={(wait) => statusOf(wait, wait.name === waiting_for, state)}
         below={({ name, topics, children }) =>
@@ -142,13 +147,12 @@ function outlookOf({ final, retry_in_ms, reruns }: FailedStep, state: JobState):
   return retry_in_ms ? `The next attempt is in ${elapsed(retry_in_ms)}.` : "The next attempt is due.";
 }
 
-function statusOf({ status, sleep, topics, unread, children }: WaitSummary, isCurrent: boolean, state: JobState): string {
+function statusOf({ status, sleep, children }: WaitSummary, isCurrent: boolean, state: JobState): string {
   if (children) {
     const total = children.total === 1 ? "1 child" : `${number(children.total)} children`;
     return `${status === "timed_out" ? "timed out, " : ""}${number(children.completed)} of ${total} completed`;
   }
-  if (status === "signalled" && topics) return "message received";
-  if (status === "signalled") return sleep ? "woken early" : `signal received${unread ? ", unread" : ""}`;
+  if (status === "signalled") return sleep ? "woken early" : "message received";
   if (status === "timed_out") return sleep ? "slept" : "timed out";
   // A wait stays open while steps run beside it, and until a woken job takes its message.
   if (!isCurrent) return ENDED.includes(state) ? "interrupted" : "open";

@@ -47,6 +47,12 @@ export function Remedy({ trouble }: { trouble: Trouble }) {
 }
 
 function Buttons({ trouble: { code, subject } }: { trouble: Trouble }) {
+  if (code === "workflows_stopped")
+    return (
+      <a class="button" href={href("jobs", "", { state: "scheduled" })}>
+        Show scheduled jobs
+      </a>
+    );
   if (!subject || location.hash === href("queues", subject)) return null;
   if (code === "queue_unattended" || code === "queue_misconfigured")
     return (

@@ -9,12 +9,13 @@ import { number } from "../text/format";
 import { ErrorBox } from "./layout";
 import { Modal } from "./modal";
 import { StateIcon } from "./state";
-import { Command, Message } from "./text";
+import { Command, LongKey, Message } from "./text";
 
 export function ActionDialog() {
   const action = opened.value;
   if (action && "fields" in action) return <FormDialog form={action} />;
-  return action?.confirm ? <ConfirmDialog action={action} confirm={action.confirm} /> : null;
+  // An override replaces an open dialog, and must not inherit its state.
+  return action?.confirm ? <ConfirmDialog key={action.command} action={action} confirm={action.confirm} /> : null;
 }
 
 /** Returns a controller that is aborted when the dialog closes. */
@@ -28,10 +29,11 @@ interface FrameProps extends Pick<Action, "tone" | "command" | "run"> {
   title: string;
   button: string;
   extraButton?: ComponentChildren;
+  isDisabled?: boolean;
   children: ComponentChildren;
 }
 
-function Frame({ title, button, tone = "primary", command, run, extraButton, children }: FrameProps) {
+function Frame({ title, button, tone = "primary", command, run, extraButton, isDisabled, children }: FrameProps) {
   /** How many jobs are done; `undefined` while the action isn't running. */
   const done = useSignal<number | undefined>(undefined);
   const error = useSignal<Error | undefined>(undefined);
@@ -64,7 +66,7 @@ function Frame({ title, button, tone = "primary", command, run, extraButton, chi
           <button type="button" class="button" onClick={close}>
             {done.value ? "Stop" : "Close"}
           </button>
-          <button class={`button ${tone}`} disabled={isRunning}>
+          <button class={`button ${tone}`} disabled={isRunning || isDisabled}>
             {done.value ? `${number(done.value)} done…` : button}
           </button>
         </div>
@@ -74,7 +76,9 @@ function Frame({ title, button, tone = "primary", command, run, extraButton, chi
   );
 }
 
-function ConfirmDialog({ action, confirm: { title, text, error, button, trial } }: { action: Action; confirm: Confirmation }) {
+function ConfirmDialog({ action, confirm }: { action: Action; confirm: Confirmation }) {
+  const { title, text, error, refusal, names, consent, button, trial } = confirm;
+  const hasConsent = useSignal(!consent);
   const outcome = useSignal<Trial | undefined>(undefined);
   const { signal } = useAbort();
   const tryOne = (workId: string) =>
@@ -95,9 +99,30 @@ function ConfirmDialog({ action, confirm: { title, text, error, button, trial } 
       command={action.command}
       run={action.run}
       extraButton={trialButton}
+      isDisabled={!hasConsent.value}
     >
+      {refusal && (
+        <p class="error-box" role="alert">
+          <Message text={refusal} />
+        </p>
+      )}
       {error && <p class="error-line">{error}</p>}
       <p class="soft">{text}</p>
+      {names && (
+        <ul class="names" tabIndex={0}>
+          {names.map((name) => (
+            <li key={name}>
+              <LongKey text={name} />
+            </li>
+          ))}
+        </ul>
+      )}
+      {consent && (
+        <label class="consent">
+          <input type="checkbox" checked={hasConsent.value} onChange={({ currentTarget }) => (hasConsent.value = currentTarget.checked)} />
+          {consent}
+        </label>
+      )}
       {outcome.value && (
         <p class="trial" role="status">
           <StateIcon state={outcome.value.state} />
