@@ -29,6 +29,15 @@ def _grants(request: Message, response: Message) -> bool:
     return request.calls("claim") and b'"token"' in response.body
 
 
+def _saved_step(request: Message) -> str | None:
+    """Return the step whose outcome a request carries."""
+    if not (request.calls("save") or request.calls("proceed")):
+        return None
+    fields = json.loads(request.body)
+    step: str | None = (fields if request.calls("save") else fields.get("save") or {}).get("step")
+    return step
+
+
 def _ran_once(rig: Rig, *lines: str) -> None:
     for line in lines:
         rig.printed(line)
@@ -42,8 +51,8 @@ def _suspended(rig: Rig, **payload: object) -> None:
 
 
 def _resume(rig: Rig) -> None:
-    rig.call("POST /work/signal", work_id="a", name="go", value="gone")
-    expect(rig.ended("a").get("result") == "gone", "the result isn't the signal's value")
+    rig.call("POST /work/send", work_id="a", topic="go", value="gone")
+    expect(rig.ended("a").get("result") == "gone", "the result isn't the message's value")
 
 
 @_case
@@ -354,9 +363,12 @@ def _replay(rig: Rig) -> None:
 @_case
 def _released(rig: Rig) -> None:
     """End the run when a wait releases the job."""
+    requests = list[Message]()
+    rig.proxy.on_request = requests.append
     _suspended(rig)
     rig.printed("stop a")
-    expect(not rig.times("step a last"), "the handler continued after its job was released")
+    has_asked = any(it.calls("proceed") and b'"last"' in it.body for it in requests)
+    expect(not (has_asked or rig.times("step a last")), "the handler continued after its job was released")
     _resume(rig)
 
 
@@ -402,7 +414,7 @@ def _unsaved(rig: Rig) -> None:
     def on_request(request: Message) -> Message | None:
         if request.calls("start") and json.loads(request.body).get("unsaved"):
             marks.append(time.monotonic())
-        if request.calls("save") and time.monotonic() < min(rejections, default=time.monotonic()) + 2:
+        if _saved_step(request) and time.monotonic() < min(rejections, default=time.monotonic()) + 2:
             rejections.append(time.monotonic())
             return Message.error("disk_full")
         return None
@@ -426,3 +438,58 @@ def _second_signal(rig: Rig) -> None:
     rig.until(lambda: rig.worker.poll() is not None, "the worker didn't exit after the second SIGTERM", 15)
     job = rig.call("POST /work/claim", node_id="suite", queues=["first"], wait_ms=3000)["work"]
     expect(job and job["attempt"] == 1, "the job wasn't requeued, or has used an attempt")
+
+
+def _ran_other_code(rig: Rig, job: str, calls: list[str]) -> None:
+    """Add a job whose first run, with other code, made these calls."""
+    rig.add(job, "steps", {"undoes": True}, max_attempts=1)
+    lease = {"work_id": job, "token": rig.call("POST /work/claim", node_id="suite", work_types=["steps"])["work"]["token"]}
+    for name in calls:
+        if name == "go":
+            rig.call("POST /work/send", work_id=job, topic=name)
+            rig.call("POST /work/wait", **lease, name=name, topics=[name], workflow=True)
+        else:
+            rig.call("POST /work/save", **lease, step=name, value=None, workflow=True)
+    rig.call("POST /work/release", **lease, delay_ms=3_600_000)
+
+
+@_case
+def _path(rig: Rig) -> None:
+    """Ask before a new step, a new wait and the end."""
+    # Each job is named after the point at which it must stop.
+    histories = {"step": ["first"], "wait": ["first", "second"], "end": ["first", "second", "go", "last"]}
+    for job, calls in histories.items():
+        _ran_other_code(rig, job, [*calls, "refund"])
+    for job in histories:
+        rig.call("POST /work/change", work_id=job, delay_ms=0)
+    rig.start_worker()
+
+    def is_stopped(job: str) -> bool:
+        found = rig.get(job)
+        steps = [text for text, _ in rig.lines if text.startswith("step ")]
+        expect(not steps, f"the worker ran {steps}, although it hadn't called the saved step `refund`")
+        expect("ended_at_ms" not in found, f"the job `{job}` is {found['state']} instead of stopped")
+        expect(not found.get("waiting_for"), f"the job `{job}` waits instead of being stopped")
+        return bool(found["saved"].get("stopped"))
+
+    # The second run shows that the first one has ended, and has used no attempt.
+    rig.until(lambda: all(is_stopped(it) and len(rig.times(f"stop {it}")) >= 2 for it in histories), "the jobs didn't stop")
+
+
+@_case
+def _interrupted(rig: Rig) -> None:
+    """Send a step's attempt limit."""
+
+    def on_request(request: Message) -> None:
+        if _saved_step(request) == "second":  # The attempt ends as in a crash, before the outcome is stored.
+            rig.proxy.on_request = lambda _: None
+            rig.call("POST /work/fail", work_id="a", token=json.loads(request.body)["token"], retry_in_ms=0)
+
+    rig.proxy.on_request = on_request
+    _suspended(rig, undoes=True)
+    _ran_once(rig, "step a second")
+    expect("interrupted" in rig.ended("a", "failed")["error"], "the job's error doesn't say that a step was interrupted")
+    rig.until(lambda: len(rig.times("stop a")) == 2, "the handler didn't end")
+    expect(not rig.times("step a undo"), "the handler undid a step that may have succeeded")
+    rig.call("POST /work/retry", work_id="a")
+    _resume(rig)

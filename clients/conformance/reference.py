@@ -120,7 +120,7 @@ class Attempt:
                 case "big":
                     return "x" * payload["bytes"]
                 case "steps":
-                    return self.steps(payload)
+                    return Workflow(self).run(payload)
                 case "sleep" | "other" if self.lost.wait(payload["seconds"]):
                     raise EndedError
                 case "sleep" | "other":
@@ -129,38 +129,67 @@ class Attempt:
         finally:
             say("stop", self.id)
 
-    def steps(self, payload: Any) -> Any:
-        """Run the workflow."""
-        saved = call(f"saved/{self.id}?token={self.job['token']}&workflow=true")
 
-        def step(name: str, *, fails: bool = False) -> None:
-            if name in saved["steps"] and duty(18):
-                return
-            if name in saved["errors"]:
-                raise StepError(saved["errors"][name]["message"], name)
-            if saved.get("read_only") and duty(22):
-                raise RuntimeError("the job is a dead letter")
-            say("step", self.id, name)
-            error = {"error": {"type": "Error", "message": "on purpose", "attempt": 1, "final": True}} if fails else {}
-            if duty(20) or not fails:
-                response = self.post("save", step=name, workflow=True, value=None, repeats=duty(23), **error)
-                if "code" in response and duty(23):
-                    raise RuntimeError(response["code"])
-            if fails:
-                raise StepError("on purpose", name)
+class Workflow:
+    """One run of the task `steps`."""
 
-        step("first")
+    def __init__(self, attempt: Attempt) -> None:
+        self.attempt, self.called = attempt, list[tuple[str, str]]()
+        self.saved = call(f"saved/{attempt.id}?token={attempt.job['token']}&workflow=true&messages=true")
+
+    def run(self, payload: Any) -> Any:
+        """Return the job's result."""
+        self.step("first")
         try:
-            step("second", fails=payload.get("fails", False))
+            self.step("second", fails=payload.get("fails", False), max_attempts=1 if duty(26) else None)
         except StepError:
             if not payload.get("undoes"):
                 raise
-            step("undo")
-        response = self.post("wait", name="go", workflow=True)
+            self.step("undo")
+        value = self.receive("go")
+        self.step("last")
+        self.proceed()
+        return value
+
+    def proceed(self, **fields: Any) -> None:
+        """End the run unless the server allows this call, or without one, the job's end."""
+        if not duty(25):
+            return
+        response = self.attempt.post("proceed", called=self.called, **fields)
+        if response.get("status") != "allowed":
+            print(response.get("reason") or response, file=sys.stderr)
+            raise EndedError
+
+    def step(self, name: str, *, fails: bool = False, max_attempts: int | None = None) -> None:
+        """Replay or run a step."""
+        self.called.append(("step", name))
+        if name in self.saved["steps"] and duty(18):
+            return
+        if name in self.saved["errors"]:
+            raise StepError(self.saved["errors"][name]["message"], name)
+        if not self.saved.get("read_only"):
+            self.proceed(step=name, max_attempts=max_attempts)
+        elif duty(22):
+            raise RuntimeError("the job is a dead letter")
+
+        say("step", self.attempt.id, name)
+        error = {"error": {"type": "Error", "message": "on purpose", "attempt": 1, "final": True}} if fails else {}
+        if duty(20) or not fails:
+            response = self.attempt.post("save", step=name, workflow=True, value=None, repeats=duty(23), **error)
+            if "code" in response and duty(23):
+                raise RuntimeError(response["code"])
+        if fails:
+            raise StepError("on purpose", name)
+
+    def receive(self, name: str) -> Any:
+        """Return the value of a message whose topic is this name."""
+        self.called.append(("wait", name))
+        if name not in self.saved["waits"]:
+            self.proceed(wait=name)
+        response = self.attempt.post("wait", name=name, topics=[name], workflow=True)
         if response.get("status") != "signalled" and duty(19):
             raise EndedError
-        step("last")
-        return response.get("value")
+        return (response.get("value") or {}).get("value")
 
 
 def beat(attempts: list[Attempt], wait_ms: int = 0) -> None:

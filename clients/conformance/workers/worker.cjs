@@ -26,18 +26,18 @@ task("other", nap, { queue: "second" });
 task("fail", ({ message }) => { throw new Error(message); });
 task("big", ({ bytes }) => "x".repeat(bytes));
 task("steps", async ({ fails, undoes }, job) => {
-  const step = (name) => job.step(name, () => {
+  const step = (name, options = {}) => job.step(name, () => {
     console.log("step", job.id, name);
     if (name === "second" && fails) throw new Error("on purpose");
-  }, { maxAttempts: 1 });
+  }, options);
   await step("first");
-  await step("second").catch((error) => {
+  await step("second", { maxAttempts: 1 }).catch((error) => {
     if (!(undoes && error instanceof StepFailed)) throw error;
     return step("undo");
   });
-  const signal = await job.waitFor("go");
+  const message = await job.receive("go", ["go"]);
   await step("last");
-  return signal;
+  return message.value;
 }, { workflow: true });
 
 void app.run({ concurrency: 2 });

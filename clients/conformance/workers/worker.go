@@ -42,30 +42,30 @@ func work(ctx context.Context, job *quorate.Job[args]) (any, error) {
 }
 
 func steps(ctx context.Context, job *quorate.Job[args]) (any, error) {
-	step := func(name string) error {
+	step := func(name string, options ...quorate.StepOption) error {
 		return quorate.Exec(ctx, name, func(context.Context) error {
 			fmt.Println("step", job.ID, name)
 			if name == "second" && job.Args.Fails {
 				return errors.New("on purpose")
 			}
 			return nil
-		}, quorate.StepAttempts(1))
+		}, options...)
 	}
 	if err := step("first"); err != nil {
 		return nil, err
 	}
-	err := step("second")
+	err := step("second", quorate.StepAttempts(1))
 	if err != nil && job.Args.Undoes {
 		err = step("undo")
 	}
 	if err != nil {
 		return nil, err
 	}
-	signal, err := quorate.WaitFor[any](ctx, "go", quorate.Forever)
+	message, err := quorate.Receive[any](ctx, "go", quorate.Forever, "go")
 	if err != nil {
 		return nil, err
 	}
-	return signal, step("last")
+	return message.Value, step("last")
 }
 
 func main() {

@@ -70,9 +70,9 @@ def _steps(fails: bool = False, undoes: bool = False) -> Any:
             if not undoes:
                 raise
             job.step("undo", run, "undo")
-        signal = job.wait_for("go")
+        message = job.receive("go", ["go"])
         job.step("last", run, "last")
-        return signal
+        return message.value
 
 
 if __name__ == "__main__":

@@ -51,20 +51,18 @@ async fn work(args: Args, job: Claimed) -> Result<Value, Failure> {
 }
 
 async fn steps(args: &Args, job: &Claimed) -> Result<Value, Failure> {
-    let step = |name: &'static str| {
-        job.step_with_attempts(name, 1, move || async move {
-            println!("step {} {name}", job.work_id);
-            if name == "second" && args.fails { Err(Failure::new("on purpose")) } else { Ok(()) }
-        })
+    let run = |name: &'static str| async move {
+        println!("step {} {name}", job.work_id);
+        if name == "second" && args.fails { Err(Failure::new("on purpose")) } else { Ok(()) }
     };
-    step("first").await?;
-    match step("second").await {
-        Err(_) if args.undoes => step("undo").await?,
+    job.step("first", || run("first")).await?;
+    match job.step_with_attempts("second", 1, || run("second")).await {
+        Err(_) if args.undoes => job.step("undo", || run("undo")).await?,
         outcome => outcome?,
     }
-    let signal = job.wait_for("go", Duration::MAX).await?;
-    step("last").await?;
-    Ok(signal.unwrap_or_default())
+    let message = job.receive("go", &["go"], Duration::MAX).await?;
+    job.step("last", || run("last")).await?;
+    Ok(message.map(|it| it.value).unwrap_or_default())
 }
 
 #[tokio::main]
