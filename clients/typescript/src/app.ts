@@ -3,6 +3,7 @@
 import { platform } from "#platform";
 
 import { AddedTask, type Added } from "./added.js";
+import { changedOf, WORKFLOW_OPTIONS, type WorkflowOptions } from "./changed.js";
 import { withoutFalseGroup, type ChildJob, type TaskJobOptions } from "./child-items.js";
 import { ChildReader } from "./children.js";
 import { currentJob, type Claimed } from "./claimed.js";
@@ -11,6 +12,7 @@ import { requeueUnread, readWhole, referencesIn, refuseReferences } from "./depe
 import { Refuse } from "./errors.js";
 import { asRunPromise, checkAddArguments, checkFirstParameter, redirectMethods } from "./foreign-members.js";
 import { InlineClient, type InlineOptions } from "./inline.js";
+import { checkPrevious } from "./inline-deploys.js";
 import { JOB_FIELDS, type Job, type JobOptions } from "./jobs.js";
 import { changeOf, isGenerator } from "./json.js";
 import { warnerOf, warnOnce } from "./logs.js";
@@ -26,7 +28,6 @@ import { setSchedules, type TaskSchedule } from "./task-schedules.js";
 import type { Tracer } from "./tracer.js";
 import { problemOf } from "./validation.js";
 import { RUN_OPTIONS, Worker, type WorkerOptions } from "./worker.js";
-import { checkStrict } from "./workflow.js";
 
 /** The tag of a job whose input is `undefined`. Its payload is `null`, for which a parameter wouldn't take its default. */
 const NO_INPUT = "quorate.input";
@@ -35,18 +36,14 @@ const QUEUES_MAX = 100;
 
 /** How the jobs of a task are added, unless a call says otherwise. With `cron` or `everyMs` the task also runs by itself. */
 export interface TaskOptions
-  extends Omit<JobOptions, "id" | "type" | "dependsOn">, Omit<ScheduleOptions, "job" | "paused"> {
+  extends WorkflowOptions, Omit<JobOptions, "id" | "type" | "dependsOn">, Omit<ScheduleOptions, "job" | "paused"> {
   /** What the function gets when it runs by its schedule. */
   payload?: unknown;
-  /** Whether the function is a workflow: its steps have their own retries, and every run replays their outcomes, errors too. */
-  workflow?: boolean;
-  /** Whether a workflow's run stops instead of leaving the path of the job's saved steps, as after a deploy. */
-  strict?: boolean;
 }
 
 const SCHEDULE_OPTIONS = ["cron", "everyMs", "timeZone", "missed", "missedMax", "overlap", "payload"] as const;
 const TASK_OPTIONS: OptionTypes = {
-  ...Object.fromEntries([...Object.keys(JOB_FIELDS), ...SCHEDULE_OPTIONS].map((name) => [name, "any"])), workflow: "boolean", strict: "boolean",
+  ...Object.fromEntries([...Object.keys(JOB_FIELDS), ...SCHEDULE_OPTIONS].map((name) => [name, "any"])), ...WORKFLOW_OPTIONS,
 };
 const ADD_USAGE = "`task.add(input, options)`";
 const FOREIGN_TASK_METHODS = {
@@ -69,7 +66,7 @@ export interface Task<Input, Output> {
 }
 
 /** The options of a worker for all tasks. */
-export interface RunOptions extends Omit<WorkerOptions, "types" | "client" | "workflow" | "strict"> {
+export interface RunOptions extends Omit<WorkerOptions, "types" | "client" | keyof WorkflowOptions> {
   /** Only these, strictly in this order. Without it, the worker takes turns at the queues that tasks name. */
   queues?: string[];
 }
@@ -137,9 +134,9 @@ export class App {
     if (isGenerator(work)) throw new TypeError(`${type} is a generator (\`function*\`): use a regular or async function`);
     const { onWarning } = this.#settings;
     checkTaskOptions(type, options, onWarning);
-    checkStrict(options);
-    const { cron, timeZone, everyMs, missed, missedMax, overlap, payload, workflow, strict, ...common } = options;
-    const run: typeof work = workflow === true ? (input, job) => job.runWorkflow(() => work(input, job), strict) : work;
+    const { cron, timeZone, everyMs, missed, missedMax, overlap, payload, workflow, changed, strict, ...common } = options;
+    const changedNames = changedOf({ workflow, changed, strict });
+    const run: typeof work = workflow === true ? (input, job) => job.runWorkflow(() => work(input, job), changedNames) : work;
     const isScheduled = cron !== undefined || everyMs !== undefined;
     if (isScheduled && work.length > 0 && payload === undefined) {
       throw new TypeError(`${type} has a schedule and takes an input; set the option payload`);
@@ -193,7 +190,7 @@ export class App {
     const outboxJson: Task<Input, Output>["outboxJson"] = (input, more) => jobJson(job(input, more), this.#tracer);
     const call = (input: Input, extra?: object): Promise<Output> => {
       if (extra?.constructor === Object) warnOnce(`calling the task ${type} runs it now, and ignores options; use ${ADD_USAGE}`, onWarning);
-      return InlineClient.callTask(type, input, (job) => run(input, job), (child, client) => this.#do(child, client));
+      return InlineClient.callTask(type, input, (job) => job.runAbandonable(() => run(input, job)), (child, client) => this.#do(child, client));
     };
     redirectMethods(call, "task", FOREIGN_TASK_METHODS);
     return Object.assign(call, { type, add, job, addInTransaction, outboxJson });
@@ -273,8 +270,9 @@ export class App {
    * without a pause, and `add` throws what its last attempt throws. `doing` gets the list of added jobs, which grows with each add.
    */
   async inline<Result>(doing: (added: readonly Job[]) => Result | Promise<Result>, options: InlineOptions = {}): Promise<Result> {
-    checkOptions(options, { run: "boolean", signals: "any", messages: "any" }, "inline", this.#settings.onWarning);
+    checkOptions(options, { run: "boolean", messages: "any", previous: "any" }, "inline", this.#settings.onWarning);
     const { run = true, ...inputs } = options;
+    checkPrevious(inputs.previous, this.#tasks);
     const client: InlineClient = new InlineClient(run ? (job) => this.#do(job, client) : undefined, inputs, this.#settings.onWarning);
     this.#inlines.push(this.#traced(client));
     const endInline = platform.beginInline();
@@ -313,8 +311,8 @@ export class App {
     checkFirstParameter(type, task.work, input, client.warn);
     let result: { is: unknown } | undefined;
     const work = async (): Promise<void> => {
-      const { work } = task;
-      result = { is: await work(input as never, job) };
+      const work = (client instanceof InlineClient ? client.previousWorkOf(job) : undefined) ?? task.work;
+      result = { is: await job.runAbandonable(() => work(input as never, job)) };
       if (result.is instanceof ChildReader) throw new Refuse(`${type} has returned its children, which end with it; return an array of their \`results()\``);
       if (isGenerator(result.is)) throw new Refuse(`${type} has returned a generator (\`function*\`); use a regular or async function`);
     };

@@ -2,6 +2,7 @@
 
 import { platform } from "#platform";
 
+import { Checkpoints } from "./checkpoints.js";
 import type { ChildJob } from "./child-items.js";
 import type { Children } from "./children.js";
 import type { NextClaimOptions } from "./claims.js";
@@ -22,10 +23,9 @@ import { omittedDependency, withNote } from "./results.js";
 import type { Message, Stored } from "./saved.js";
 import type { CallOptions } from "./servers.js";
 import {
-  callRequest, gatherRequest, receiveRequest, signalRequest, sleepRequest, type ChildOptions, type GatherOptions, type ReceiveOptions, type StepOptions,
+  callRequest, gatherRequest, receiveRequest, sleepRequest, type ChildOptions, type GatherOptions, type ReceiveOptions, type StepOptions,
 } from "./step-calls.js";
 import { StepStore, type StepHost } from "./step-store.js";
-import { needsWorkflow, Steps } from "./steps.js";
 import { now } from "./stopwatch.js";
 import { tracedSend, type TracedClient } from "./tracer.js";
 import { Workflow, type ReplayCheck } from "./workflow.js";
@@ -33,6 +33,7 @@ import { Workflow, type ReplayCheck } from "./workflow.js";
 /** How long the end of a job waits for the heartbeater to report its last progress, ms. */
 const PROGRESS_ACK_TIMEOUT = 30_000;
 const POSTPONED = "the cluster is short of space, and earlier jobs of this type wait for their children";
+const WORKFLOW_OPTION = "`{ workflow: true }`";
 
 /** What a job needs of the client that holds it. */
 export interface ClaimingClient extends TracedClient {
@@ -122,8 +123,12 @@ export class Claimed {
   #dependencies: Dependency[] | undefined;
   /** Made when the function asks for it: most don't, and it takes a tenth of the time that a short job costs. */
   #losing: AbortController | undefined;
-  #steps: Steps | undefined;
+  #checkpoints: Checkpoints | undefined;
   #workflow: Workflow | undefined;
+  /** The error of a call that requires a workflow. The job can't complete after it. */
+  #misuse: Refuse | undefined;
+  /** Rejects the innermost `runAbandonable`. */
+  #abandon: ((error: Refuse) => void) | undefined;
   /** What ended the attempt at a step or a wait. All later calls throw it again. */
   #interruption: Suspended | Refuse | undefined;
   /** Set during a call that may release the job: a heartbeat can report that release as a loss before the response arrives. */
@@ -194,35 +199,48 @@ export class Claimed {
 
   /** Whether the loss of this attempt may not count, because it saved something. For `Worker`. */
   get mayResume(): boolean {
-    return this.#steps?.store.hasWritten === true && this.job.raw["max_attempts"] !== 1 && !this.isOverdue;
+    return this.#checkpoints?.store.hasWritten === true && this.job.raw["max_attempts"] !== 1 && !this.isOverdue;
   }
 
   /** Calls the job's function in its own context, and in a span if the client has a tracer. For `Worker`. */
   enter<Result>(work: () => Result | Promise<Result>): Result | Promise<Result> {
     const { tracer } = this.#client;
-    if (tracer === undefined) return platform.runFor(this, work);
+    const run = (): Promise<Result> => this.runAbandonable(work);
+    if (tracer === undefined) return platform.runFor(this, run);
     const isError = (thrown: unknown): boolean => !(this.#interruption instanceof Suspended) && (this.isLastAttempt || !(thrown instanceof Retry));
-    return platform.runFor(this, () => tracer.process(this, work, isError, this.#client.serverUrls?.[0]));
+    return platform.runFor(this, () => tracer.process(this, run, isError, this.#client.serverUrls?.[0]));
+  }
+
+  /** Runs a function, and rejects without waiting for it if it makes a call that requires a workflow. For `App`. */
+  runAbandonable<Result>(work: () => Result | Promise<Result>): Promise<Result> {
+    const outer = this.#abandon;
+    return new Promise<Result>((resolve, reject) => {
+      this.#abandon = reject;
+      Promise.resolve(work()).then(resolve, reject);
+    }).finally(() => { this.#abandon = outer; });
   }
 
   /** Runs the job's function as a workflow. For `Worker` and `App`. */
-  async runWorkflow<Result>(work: () => Result | Promise<Result>, isStrict = false): Promise<Result> {
+  async runWorkflow<Result>(work: () => Result | Promise<Result>, changed: readonly string[] = []): Promise<Result> {
     const host = this.#stepHost();
     const store = new StepStore(host, true);
     const history = await store.load();
     if (history.postponeMs !== undefined) await store.release(POSTPONED, now() + history.postponeMs, undefined, true);
-    this.#steps = this.#workflow = new Workflow(host, store, history, isStrict, this.#client.replayCheckOf?.(this.id));
+    this.#checkpoints = new Checkpoints(host, store);
+    this.#workflow = new Workflow(host, store, history, changed, this.#client.replayCheckOf?.(this.id));
     return this.#workflow.run(work);
   }
 
-  /** Waits for the running steps of a function that has thrown; `undefined` if it has used none. For `Worker`. */
+  /** Waits for the open checkpoints of a function that has thrown; `undefined` if it has used none. For `Worker`. */
   beforeFailure(): Promise<void> | undefined {
-    return this.isHeld ? this.#steps?.beforeFailure() : undefined;
+    return this.isHeld ? this.#checkpoints?.beforeFailure() : undefined;
   }
 
-  /** Throws if an unfinished or misused wait prevents the job's completion. For `Worker`. */
-  checkWaits(): void {
-    if (this.#steps !== undefined && this.isHeld) this.#steps.checkWaits();
+  /** Throws if a misused call prevents the job's completion. For `Worker`. */
+  checkCalls(): void {
+    if (!this.isHeld) return;
+    if (this.#misuse) throw this.#misuse;
+    this.#workflow?.check();
   }
 
   /** Marks the job's function as ended. For `Worker`. */
@@ -249,7 +267,7 @@ export class Claimed {
   async complete(result?: unknown, then: Iterable<NewJob> = []): Promise<void> {
     if (this.#interruption) throw this.#interruption;
     if (this.#workflow) await this.#workflow.finish(true);
-    this.checkWaits();
+    this.checkCalls();
     const follow = asItems(then);
     await (follow.length === 0 ? this.#complete(result) : tracedSend(this.#client, follow, () => this.#complete(result, follow)));
   }
@@ -336,43 +354,47 @@ export class Claimed {
   }
 
   /**
-   * Runs `work` and saves its result under this name, unless an earlier attempt has. Every run gets the result as it is stored.
-   * If the worker dies before the save, `work` runs again. In a workflow, a step is retried by itself, and then throws `StepFailed`.
+   * Runs `work` as a step of this workflow, and saves its result, unless an earlier run has. Every run gets the result as it is stored.
+   * A step is retried by itself, and then throws `StepFailed`. If the worker dies before the save, `work` runs again, unless it has one attempt.
    */
   step<Result, Keeps extends boolean = true>(
     name: string, work: () => Result, options?: StepOptions<Keeps>,
   ): Promise<Keeps extends false ? null : Stored<Awaited<Result>>> {
-    return this.#resumable.step(name, work, options) as Promise<never>;
+    return (this.#workflow?.step(name, work, options) ?? this.#needsWorkflow("step")) as Promise<never>;
   }
 
   /** Saves how far the job is, in place of its last checkpoint: any JSON of up to 256 KiB. */
   checkpoint(value: unknown): Promise<void> {
-    return this.#resumable.checkpoint(value);
+    if (this.#workflow === undefined) return this.#ownCheckpoints.save(value);
+    return this.#workflow.refuse("a checkpoint", new Refuse("a workflow can't save a checkpoint: use a step, or `job.restart(state)`"));
   }
 
   /** The last checkpoint of this or an earlier attempt, or the state of a workflow's last restart; `undefined` if there is none. */
   lastCheckpoint<Value = Json>(): Promise<Stored<Value> | undefined> {
-    return this.#resumable.lastCheckpoint() as Promise<Stored<Value> | undefined>;
+    return this.#ownCheckpoints.last() as Promise<Stored<Value> | undefined>;
   }
 
-  /** Releases the job for so many ms or until a date, and throws `Suspended`. The function then starts from the top, and passes this sleep. */
+  /** Releases this workflow for so many ms or until a date, and throws `Suspended`. The function then starts from the top, and passes this sleep. */
   sleep(name: string, time: number | Date): Promise<void> {
-    return this.#resumable.wait(() => sleepRequest(name, time)) as Promise<void>;
+    return (this.#workflow?.wait(() => sleepRequest(name, time)) ?? this.#needsWorkflow("sleep")) as Promise<void>;
   }
 
-  /** Returns the value of a signal. Until that comes, the job is released as by `sleep`. Throws `WaitTimedOut` after `timeoutMs`. */
-  waitFor<Value = Json>(name: string, options: { timeoutMs?: number | undefined } = {}): Promise<Stored<Value>> {
-    return this.#resumable.wait(() => signalRequest(name, options)) as Promise<Stored<Value>>;
+  /** @deprecated Signals were removed, so this fails the job. Use `receive(name, [name])`. */
+  waitFor(name: never): Promise<never> {
+    const quoted = JSON.stringify(name);
+    const error = new Refuse(`\`job.waitFor\` was removed: use \`(await job.receive(${quoted}, [${quoted}])).value\`, with ${WORKFLOW_OPTION}`);
+    return this.#workflow?.refuse("a wait", error) ?? this.#abandonFunction(error);
   }
 
   /**
-   * Takes a workflow's oldest message of these topics, and waits for one as `waitFor` does. `Topics` maps topics to the types of
-   * their values, as in `receive<{ add: Item; checkout: null }>(name, ["add", "checkout"])`.
+   * Takes a workflow's oldest message of these topics. Until one comes, the job is released as by `sleep`. `Topics` maps topics to
+   * the types of their values, as in `receive<{ add: Item; checkout: null }>(name, ["add", "checkout"])`.
    */
   receive<Topics = Record<string, Json>, Topic extends keyof Topics & string = keyof Topics & string>(
     name: string, topics: Topic | readonly Topic[], options: ReceiveOptions = {},
   ): Promise<Message<Pick<Topics, Topic>>> {
-    return this.#resumable.wait(() => receiveRequest(name, topics, options)) as Promise<Message<Pick<Topics, Topic>>>;
+    const message = this.#workflow?.wait(() => receiveRequest(name, topics, options));
+    return (message ?? this.#needsWorkflow("receive")) as Promise<Message<Pick<Topics, Topic>>>;
   }
 
   /**
@@ -386,7 +408,7 @@ export class Claimed {
   /** Runs a job such as `{ type, payload, queue }` as a child, for example in another language. */
   call<Result = Json>(name: string, job: ChildJob<Result> & { job?: never }, options?: ChildOptions): Promise<Stored<Result>>;
   call(name: string, ...given: unknown[]): Promise<unknown> {
-    return this.#workflow?.children(() => callRequest(name, given, this.#client.tracer)) ?? Promise.reject(needsWorkflow("`call`"));
+    return this.#workflow?.children(() => callRequest(name, given, this.#client.tracer)) ?? this.#needsWorkflow("call");
   }
 
   /**
@@ -395,12 +417,12 @@ export class Claimed {
    */
   gather<Result = Json>(name: string, jobs: Iterable<ChildJob<Result>>, options: GatherOptions = {}): Promise<Children<Stored<Result>>> {
     const children = this.#workflow?.children(() => gatherRequest(name, jobs, options, this.#client.tracer));
-    return (children ?? Promise.reject(needsWorkflow("`gather`"))) as Promise<never>;
+    return (children ?? this.#needsWorkflow("gather")) as Promise<never>;
   }
 
   /** Starts a workflow again without its steps and waits, and throws `Suspended`. `lastCheckpoint` then returns `state`. Unread messages stay. */
   restart(state?: unknown): Promise<never> {
-    return this.#workflow?.restart(state) ?? Promise.reject(needsWorkflow("`restart`"));
+    return this.#workflow?.restart(state) ?? this.#needsWorkflow("restart");
   }
 
   /** How often this workflow has restarted. Idempotency keys must include it, because each round uses the same step names. */
@@ -416,7 +438,7 @@ export class Claimed {
     let result: Result;
     try {
       result = await this.enter(work);
-      this.checkWaits();
+      this.checkCalls();
     } catch (error) {
       await this.beforeFailure();
       if (this.#interruption instanceof Suspended) return undefined as Result;
@@ -433,8 +455,27 @@ export class Claimed {
     return !this.isSettled && this.lost === undefined;
   }
 
-  get #resumable(): Steps {
-    return (this.#steps ??= new Steps(this.#stepHost()));
+  get #ownCheckpoints(): Checkpoints {
+    if (this.#checkpoints) return this.#checkpoints;
+    const host = this.#stepHost();
+    return (this.#checkpoints = new Checkpoints(host, new StepStore(host, false)));
+  }
+
+  #needsWorkflow(method: string): Promise<never> {
+    return this.#abandonFunction(new Refuse(`\`job.${method}\` requires a workflow: pass ${WORKFLOW_OPTION} to the task or the worker`));
+  }
+
+  /** Fails the job permanently. The promise never settles, because a `catch` block could take any rejection for a step's failure. */
+  #abandonFunction(error: Refuse): Promise<never> {
+    const isFirst = this.#misuse === undefined;
+    this.#misuse ??= error;
+    if (this.#abandon) this.#abandon(this.#misuse);
+    else if (isFirst) {
+      // Nobody runs this job's function, so nobody else reports the error.
+      this.#client.warn(`job ${this.id} fails, and its call never returns: ${error.message}`, fieldsOf(this.job));
+      if (this.isHeld) this.fail(error.message, { retry: false }).catch(() => { this.#client.drop(this); });
+    }
+    return new Promise(() => undefined);
   }
 
   #stepHost(): StepHost {
@@ -442,6 +483,7 @@ export class Claimed {
       id: this.id,
       token: this.token,
       hasShare: this.share !== undefined,
+      runMaxMs: Number(this.job.raw["run_max_ms"] ?? Infinity),
       call: (method, path, body) => {
         const call = this.#client.call(method, path, body, { throwsShortage: true });
         if (body?.["pause_share_ms"] !== undefined) this.onPause?.(call);
@@ -455,6 +497,7 @@ export class Claimed {
         if (this.isSettled) throw new QuorateError(`this attempt of job ${this.id} has ended`);
       },
       isDraining: () => this.draining?.aborted === true && this.job.raw["max_attempts"] !== 1,
+      backUp: (pendingSave) => { this.#client.keep({ pendingSave }); },
       // The heartbeater keeps the lease until it learns of the loss, because it enforces the time limit then.
       onLost: (isCancelled) => { if (!this.isSettled) this.lose(isCancelled ? "cancel_requested" : "lost"); },
       onFailed: (error) => {
@@ -466,7 +509,6 @@ export class Claimed {
         throw this.#interruption;
       },
       warn: (rest) => { this.#client.warn(`job ${this.id} ${rest}`, fieldsOf(this.job)); },
-      log: (line) => { this.log(line); },
       masked: (text) => this.#client.masked(text),
     };
   }

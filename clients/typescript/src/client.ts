@@ -13,7 +13,7 @@ import { readOmitted } from "./dependencies.js";
 import { ApiError, type ErrorBody } from "./errors.js";
 import { rethrowWithOptionNames, withOptionNames } from "./field-names.js";
 import { asQuery, asWhere, errorGroupOf, type ErrorGroup, type JobFilter } from "./filters.js";
-import { checkAddArguments, redirectProperties } from "./foreign-members.js";
+import { checkAddArguments, redirectMethods, redirectProperties } from "./foreign-members.js";
 import {
   newRunStates, RunState, runStateAt, setIfOpen, type HeartbeatCommand, type HeldLease, type LostLease, type SharedRunStates,
 } from "./heartbeat-messages.js";
@@ -116,12 +116,14 @@ export interface BulkOptions {
 export interface RetryOptions {
   /** Runs the job even if its dependencies didn't complete: false. */
   ignoreDependencies?: boolean;
-  /** Forgets the job's steps, checkpoint, waits and signals: false, so the job resumes. */
+  /** Forgets the job's steps, checkpoint and waits: false, so the job resumes. */
   fresh?: boolean;
-  /** Forgets this step, sleep or signal, and all that the job saved later. */
+  /** Forgets this step or wait, and all that the job saved later. */
   from?: string;
-  /** Runs these failed steps or child sets again, and keeps all else. Like `fresh` and `from`, it is unsafe after a compensation. */
+  /** Runs these failed steps or child sets again, and keeps all else. */
   only?: string | readonly string[];
+  /** Lets `fresh`, `from` or `only` discard a failure after which the job has begun other steps, such as a refund: false. */
+  force?: boolean;
 }
 
 /** The queue. Calls that run at the same time share requests: one client serves a whole program. */
@@ -308,15 +310,15 @@ export class Client {
 
   /** Puts a job back that has ended. */
   async retry(id: string, given: RetryOptions = {}): Promise<void> {
-    checkOptions(given, { ignoreDependencies: "boolean", fresh: "boolean", from: "any", only: "any" }, "retry", this.warn);
-    const { ignoreDependencies, fresh, from, only } = given;
-    const options = { ...(ignoreDependencies && { ignore_dependencies: true }), ...(fresh && { fresh }), from, only };
+    checkOptions(given, { ignoreDependencies: "boolean", fresh: "boolean", from: "any", only: "any", force: "boolean" }, "retry", this.warn);
+    const { ignoreDependencies, fresh, from, only, force } = given;
+    const options = { ...(ignoreDependencies && { ignore_dependencies: true }), ...(fresh && { fresh }), from, only, ...(force && { force }) };
     await this.#call("POST", "/work/retry", { work_id: id, request_id: newId(), ...options });
   }
 
-  /** Sends a signal to a job, before or during its `waitFor`. `value` is any JSON of up to 256 KiB. A repeat changes nothing. */
-  async signal(id: string, name: string, value?: unknown): Promise<void> {
-    await this.#call("POST", "/work/signal", { work_id: id, name, value: checkedJson("value", value ?? null) });
+  /** Ends a sleep that a workflow has reached. A repeat changes nothing. Throws `wrong_state` if the job has no such sleep, or it is over. */
+  async wake(id: string, name: string): Promise<void> {
+    await this.#call("POST", "/work/wake", { work_id: id, name });
   }
 
   /**
@@ -373,7 +375,7 @@ export class Client {
   }
 
   /** Puts back the jobs that the filter finds, and says how many: those that failed, unless it has a `state`. */
-  retryAll(filter: JobFilter, { ignoreDependencies, ...options }: BulkOptions & Omit<RetryOptions, "fresh" | "from"> = {}): Promise<number> {
+  retryAll(filter: JobFilter, { ignoreDependencies, ...options }: BulkOptions & Omit<RetryOptions, "fresh" | "from" | "only" | "force"> = {}): Promise<number> {
     return this.#doToAll(filter, { do: "retry", ...(ignoreDependencies && { ignore_dependencies: true }) }, options);
   }
 
@@ -693,6 +695,7 @@ export class Client {
   }
 }
 
+redirectMethods(Client.prototype, "client", { signal: "`client.send(id, topic, value)`, or `client.wake(id, name)` to end a sleep" });
 redirectProperties(Client.prototype, "client", {
   addBulk: "`client.addBatch([{ type, payload, ...options }])`",
   getJob: "`client.get(id)`",

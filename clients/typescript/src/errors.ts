@@ -58,15 +58,15 @@ export function isFull(error: ApiError): boolean {
   return isShortage(error) || error.code === "queue_full";
 }
 
-/** A signal, a message or the end of child jobs didn't come in time. The timeout is saved, so later attempts get it too. */
+/** A message or the end of child jobs didn't come in time. The timeout is saved, so later attempts get it too. */
 export class WaitTimedOut extends QuorateError {
-  /** The `counts` of a `call` or `gather` aren't saved, so only the message has them. */
-  constructor(readonly signal: string, kind = "signal", counts?: ChildCounts) {
+  /** `signal` is the name of the wait. The `counts` of a `call` or `gather` aren't saved, so only the message has them. */
+  constructor(readonly signal: string, kind = "message for", counts?: ChildCounts) {
     super(`timed out waiting for the ${kind} ${signal}${counts ? `: ${counts.completed} of ${counts.total} had completed` : ""}`);
   }
 }
 
-/** Ends the function of a job that was released to wait, or because its worker stops. It is no failure: a `catch` should rethrow it. */
+/** Ends the function of a job that was released: to wait, for a drain, or because it left its path. It is no failure: a `catch` should rethrow it. */
 export class Suspended extends Error {
   override name = "Suspended";
 }

@@ -64,6 +64,8 @@ export interface HeartbeatCommand {
   drop?: number[];
   /** Report this with a heartbeat at once, and set the run state when a server has responded. */
   progress?: [token: number, progress: unknown, acknowledged?: RunStateSlot];
+  /** Watch the memory of a `PendingSaveCell`. */
+  pendingSave?: Int32Array;
   /** Send what a job has printed, after that many bytes. */
   output?: [id: string, token: number, text: string, bytesBefore: number];
   /** Send the output of the jobs that have ended, and then set the run state. */

@@ -5,6 +5,7 @@
 
 import { RunState, runStateAt, replace, setIfOpen, type LostLease, type HeartbeatCommand, type RunStateSlot } from "./heartbeat-messages.js";
 import { OutputSender } from "./output-sender.js";
+import { PendingSaveWatcher } from "./pending-saves.js";
 import type { HttpResponse, HeartbeatSettings, Platform } from "./platform/platform.js";
 import { Requeuer } from "./requeue.js";
 import { masked } from "./secrets.js";
@@ -94,6 +95,7 @@ export class Heartbeater {
   readonly #callbacks: HeartbeatCallbacks;
   readonly #requeuer: Requeuer;
   readonly #output: OutputSender;
+  readonly #saves = new PendingSaveWatcher((body) => this.#call("/work/save", body, [200, 400, 404, 409, 413]));
   readonly #closing = new AbortController();
   #timer: ReturnType<typeof setTimeout> | undefined;
   #isBeating = false;
@@ -126,13 +128,17 @@ export class Heartbeater {
     return Array.from(this.#leases.values()).some(({ runState }) => runState === undefined || isRunning(runState));
   }
 
-  /** Requeues the jobs that haven't begun, and sends all output. */
+  /** Requeues the jobs that haven't begun, and sends all pending values and output. */
   async leave(): Promise<void> {
-    await Promise.all([this.#requeuer.leave(), this.#output.flush({ endsAll: true })]);
+    await Promise.all([this.#requeuer.leave(), this.#saves.flush(), this.#output.flush({ endsAll: true })]);
   }
 
   /** Executes a command. */
-  send({ claim, runStates, output, flush, expectJobs, ...command }: HeartbeatCommand): void {
+  send({ claim, runStates, output, flush, expectJobs, pendingSave, ...command }: HeartbeatCommand): void {
+    if (pendingSave !== undefined) {
+      this.#saves.watch(pendingSave);
+      return;
+    }
     if (output !== undefined) {
       this.#output.write(...output);
       return;
@@ -169,6 +175,7 @@ export class Heartbeater {
     this.#leases.clear();
     this.#requeuer.close();
     this.#output.close();
+    this.#saves.close();
     this.#closing.abort();
     clearTimeout(this.#timer);
   }

@@ -10,6 +10,7 @@ import { checkAddArguments } from "./foreign-members.js";
 import { RunState, setIfOpen, type HeartbeatCommand } from "./heartbeat-messages.js";
 import { newId } from "./ids.js";
 import { InlineSet, type Page } from "./inline-children.js";
+import { runPrevious, type TaskFunction } from "./inline-deploys.js";
 import { InlineSaved, type InlineInputs } from "./inline-saved.js";
 import { asItems, hasEnded, jobOf, type Job, type JobOptions, type NewJob, type RawJob, type State } from "./jobs.js";
 import type { WarningHandler } from "./logs.js";
@@ -40,7 +41,8 @@ interface Chain {
   adds: Promise<void>[];
   /** The last errors of its failed jobs. The outermost add throws the first. */
   errors: unknown[];
-  endless?: Error;
+  /** Ends the chain: it is endless, or a job has left its path. No parent sees that as a child's failure. */
+  fatal?: Error;
   hasEnded?: boolean;
 }
 
@@ -129,7 +131,7 @@ export class InlineClient extends Client {
     if (job === undefined || set === undefined) {
       return Promise.reject(new ApiError({ error: `${path}: no such job, or the call needs a server, which \`inline\` doesn't have`, code: "not_found" }));
     }
-    const verb = /^\/work\/(saved?|wait|signal|send|restart)\b/.exec(path)?.[1];
+    const verb = /^\/work\/(saved?|proceed|wait|wake|send|restart)\b/.exec(path)?.[1];
     if (verb !== undefined) {
       const saved = this.#savedOf(job);
       return new Promise((resolve) => { resolve(copyOf({ work_id: job.work_id, ...saved.respond(verb, copyOf(body)) })); });
@@ -166,6 +168,16 @@ export class InlineClient extends Client {
   /** Compares the runs of a workflow. For `Claimed`. */
   replayCheckOf(id: string): ReplayCheck | undefined {
     return this.#replays ? this.#saved.get(id)?.runs : undefined;
+  }
+
+  /** The function that runs a job in place of its task's, until the deploy. For `App`. */
+  previousWorkOf({ id, job: { type } }: Claimed): TaskFunction | undefined {
+    const { previous = {} } = this.#inputs;
+    const work = Object.hasOwn(previous, type) ? previous[type] : undefined;
+    if (work === undefined) return undefined;
+
+    const saved = this.#savedOf(this.#jobs.get(id) as InlineJob);
+    return saved.isDeployed ? undefined : (input, job) => runPrevious(job, () => work(input, job), saved);
   }
 
   #savedOf(job: InlineJob): InlineSaved {
@@ -232,7 +244,7 @@ export class InlineClient extends Client {
     if (depth > 0) return add;
     for (const next of chain.adds) await next;
     chain.hasEnded = true;
-    if (chain.endless) throw chain.endless;
+    if (chain.fatal) throw chain.fatal;
     if (chain.errors.length > 0) throw chain.errors[0];
   }
 
@@ -260,21 +272,32 @@ export class InlineClient extends Client {
     job.state = this.#stateByDependencies(job);
     if (job.state === "blocked") this.#blocked.set(job, depth);
     if (job.state === "failed") job["error"] = "a dependency has failed";
+    const onError = (error: unknown): void => {
+      if (job.state !== "failed" || this.#children.has(job)) return;
+      // The outermost job's own error comes first, unless it only repeats a child's.
+      if (depth === 0 && !(error instanceof JobEnded)) chain.errors.unshift(error);
+      else chain.errors.push(error);
+    };
+
     for (let runs = 0; job.state === "pending"; runs += 1) {
-      if (chain.endless || Math.max(depth, runs - (this.#saved.get(job.work_id)?.suspensions ?? 0)) > DEPTH_MAX || ++chain.runs > RUNS_MAX) {
+      if (chain.fatal || Math.max(depth, runs - (this.#saved.get(job.work_id)?.suspensions ?? 0)) > DEPTH_MAX || ++chain.runs > RUNS_MAX) {
         const advice = "`inline` ignores delays: pass `{ run: false }` to record jobs instead";
-        chain.endless ??= new QuorateError(`the task ${String(job["work_type"])} is in an endless chain of adds or snoozes, or restarts forever. ${advice}`);
+        chain.fatal ??= new QuorateError(`the task ${String(job["work_type"])} is in an endless chain of adds or snoozes, or restarts forever. ${advice}`);
         job.state = "failed";
         return;
       }
       job.attempt += 1;
       const claimed = new Claimed(this, copyOf({ ...job, dependencies }));
-      await claimed.do(() => this.#inTime(claimed, job)).catch((error: unknown) => {
-        if (job.state !== "failed" || this.#children.has(job)) return;
-        // The outermost job's own error comes first, unless it only repeats a child's.
-        if (depth === 0 && !(error instanceof JobEnded)) chain.errors.unshift(error);
-        else chain.errors.push(error);
-      });
+      await claimed.do(() => this.#inTime(claimed, job)).catch(onError);
+
+      const stop = this.#saved.get(job.work_id)?.path.stop;
+      if (stop) {
+        Object.assign(job, { state: "failed", error: stop.reason });
+        const error = new QuorateError(`the workflow ${String(job["work_type"])} has stopped: ${stop.reason}`);
+        if (stop.isInterrupted) onError(error);
+        else chain.fatal ??= error;
+      }
+
       const children = [...(this.#saved.get(job.work_id)?.sets.values() ?? [])].flatMap((set) => set.jobs as InlineJob[]);
       const unstarted = children.filter(({ state }) => state === "pending");
       if (unstarted.length > 0) await this.#runAll(unstarted);

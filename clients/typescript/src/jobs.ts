@@ -127,7 +127,7 @@ export interface Job {
   share?: string;
   /** The source queue, if it was moved to a dead-letter queue. */
   deadLetterOf?: string;
-  /** The name of the sleep or signal that it waits for. */
+  /** The name of the sleep, receive or child set that it waits for. */
   waitingFor?: string;
   /** Its recorded attempts, oldest first. A claim doesn't return them. */
   attempts?: Attempt[];

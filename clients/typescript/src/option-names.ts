@@ -36,6 +36,7 @@ const OTHER_NAMES: Record<string, string> = {
   concurrency: "slots workerconcurrency",
   burst: "batch",
   onError: "onfailure onfailed",
+  messages: "signals",
   maxLeased: "concurrency globalconcurrency",
   ratePerSecond: "limiter ratelimit rate",
 };
@@ -51,6 +52,7 @@ const VALUES: Record<string, string> = {
   backoff: "such as { initialMs: 1000, maxMs: 60_000 }",
   unique: 'a string; to debounce, add onDuplicate: "replace" and delayMs',
   dependsOn: "the ids of the jobs that must complete first",
+  messages: 'such as [["approve", "ann"]]',
   cron: 'such as "0 3 * * *"; for an interval, use everyMs',
 };
 
@@ -71,7 +73,7 @@ const ADVICE: Record<string, string> = {
   "timeoutms": "to limit jobs, set `runMaxMs` on the task; to limit requests, pass it to `new App` or `new Client`",
   "concurrency drainms burst": "pass it to `app.run` or `new Worker`",
   "queue priority maxattempts retryforms backoff runmaxms": "pass it to `app.task` or `add`",
-  "cron everyms timezone workflow strict": "pass it to `app.task`",
+  "cron everyms timezone workflow changed strict": "pass it to `app.task`",
   "logs": "pass it to `new App`",
   "removeoncomplete removeonfail ignoreresult": "remove it: the servers archive finished jobs",
   "stalledinterval maxstalledcount ackslate": "remove it: the jobs of a dead worker are retried, up to their `maxAttempts`",

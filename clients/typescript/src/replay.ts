@@ -44,12 +44,10 @@ export class Replay {
   readonly calls: WorkflowCall[] = [];
   /** The calls whose outcomes aren't delivered. */
   readonly pending = new Set<WorkflowCall>();
-  /** The names of the saved steps and child sets that this run hasn't called, by `keyOf`, and the calls that a strict run must make. */
-  readonly unused: Map<string, string>;
-  readonly required: Map<string, string>;
+  /** The steps and child sets that earlier runs have begun, by `keyOf`. */
+  readonly #begun: string[];
   /** The positions of the saved outcomes, by `keyOf`. */
   readonly #positions: Map<string, number>;
-  readonly #history: WorkflowHistory;
   /** The outcomes to deliver, earliest first. */
   readonly #ready: { call: WorkflowCall; position: number; outcome: () => unknown }[] = [];
   readonly #onCaughtUp: (() => void)[] = [];
@@ -61,16 +59,11 @@ export class Replay {
   #isStopped = false;
 
   constructor(history: WorkflowHistory) {
-    this.#history = history;
     this.#positions = new Map(history.order.map(([kind, name], position) => [keyOf({ kind, name }), position]));
     // `inline` doesn't send `children`.
     const sets = [...history.waits].filter(([, { children, value }]) => ["added", "unfinished"].every((count) => count in Object(children ?? value)));
     const steps = [...history.steps.keys(), ...history.errors.keys(), ...history.started].map((name) => ({ kind: "step", name }));
-    this.unused = new Map([...steps, ...sets.map(([name]) => ({ kind: "wait", name }))].map((call) => [keyOf(call), call.name]));
-    // Nor does it say which unread waits are only early signals.
-    const waits = [...history.waits].filter(([, { read }]) => read || history.optional).map(([name]) => name);
-    this.required = new Map([...this.unused, ...waits.map((name) => [keyOf({ kind: "wait", name }), name] as const)]);
-    for (const [kind, name] of history.optional ?? []) this.required.delete(keyOf({ kind, name }));
+    this.#begun = [...steps, ...sets.map(([name]) => ({ kind: "wait", name }))].map(keyOf);
   }
 
   /** Records a call. Throws if it comes too late for its place in the order. */
@@ -82,8 +75,6 @@ export class Replay {
     }
     call.promise = new WatchedPromise((resolve, reject) => { Object.assign(call, { resolve, reject }); }, () => { onAwait(call); });
     this.calls.push(call);
-    this.unused.delete(keyOf(call));
-    this.required.delete(keyOf(call));
     this.pending.add(call);
     this.#yield();
     return call;
@@ -118,7 +109,7 @@ export class Replay {
     const last = this.calls.at(-1);
     const called = new Set(this.calls.map(keyOf));
     // An earlier run may have got further than this one, and handled the error.
-    const missed = [...this.#positions.keys(), ...this.unused.keys()].filter((key) => !called.has(key));
+    const missed = [...this.#positions.keys(), ...this.#begun].filter((key) => !called.has(key));
     const furthest = Math.max(-1, ...missed.map((key) => this.#positions.get(key) ?? Infinity));
     return this.calls
       .filter((call) => call.hasFailed && call.alarms === last?.alarms && this.#positionOf(call) >= furthest)

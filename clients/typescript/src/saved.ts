@@ -22,13 +22,13 @@ type Method = (...given: never[]) => unknown;
 type FieldKey<Key, Value> = Value extends Method ? never : Key;
 type StoredField<Value> = Value extends undefined ? Value : Stored<Value>;
 
-/** The state of a wait. A sleep that is over is `timed_out`. */
+/** The state of a wait. It is `signalled` if a message, its children or `Client.wake` ended it. A sleep that ran out is `timed_out`. */
 export type WaitStatus = "waiting" | "signalled" | "timed_out";
 
-/** A sleep, a wait, or a signal that came before its wait. */
+/** A sleep, a receive, or the wait for a child set. */
 export interface SavedWait {
   status: WaitStatus;
-  /** The signal's value, or `null`. */
+  /** The message or the children's counts, or `null`. */
   value: Json;
   /** Whether the job has got this result. */
   read: boolean;
@@ -40,7 +40,7 @@ export interface SavedWait {
 export interface Saved {
   /** The results of its steps, by name. */
   steps: Map<string, Json>;
-  /** Its sleeps, waits and signals, by name. */
+  /** Its sleeps, receives and child sets, by name. */
   waits: Map<string, SavedWait>;
   /** The value of the last checkpoint, or `null`. */
   checkpoint: Json;
@@ -80,9 +80,7 @@ export interface WorkflowHistory extends Saved {
   errors: Map<string, StepError>;
   /** The values, final errors and read waits, oldest first. */
   order: [kind: string, name: string][];
-  /** The calls that a strict run need not make: waits for early signals, and what followed a failure that an operator has retried. */
-  optional: [kind: string, name: string][] | undefined;
-  /** The steps that were between their attempts when the job was retried. */
+  /** The steps that have begun, and have no outcome. */
   started: string[];
   restarts: number;
   /** A step's default number of attempts. */
@@ -93,16 +91,20 @@ export interface WorkflowHistory extends Saved {
   readAt: number;
 }
 
-/** What a job has saved, without the values of its steps and signals. The lists start with the oldest entry. */
+/** What a job has saved, without the values of its steps and messages. The lists start with the oldest entry. */
 export interface SavedSummary extends Pick<Saved, "checkpoint" | "number"> {
   steps: { name: string; bytes: number; savedAt: Date }[];
-  /** A receive has `topics`, and a signal that the job hasn't read has `unread`. */
-  waits: { name: string; status: WaitStatus; sleep: boolean; until: Date | undefined; topics?: string[]; unread?: boolean }[];
-  /** The name of the sleep or signal that the job waits for now. */
+  /** A receive has `topics`. */
+  waits: { name: string; status: WaitStatus; sleep: boolean; until: Date | undefined; topics?: string[] }[];
+  /** The name of the sleep, receive or child set that the job waits for now. */
   waitingFor: string | undefined;
   checkpointAt: Date | undefined;
   /** Absent if there are none, like the following fields. */
   failedSteps?: FailedStep[];
+  /** The steps that have begun, and have no outcome. */
+  startedSteps?: string[];
+  /** Set while the job is stopped: a run reached `call`, or its end, without calling `missed`. */
+  stopped?: { missed: string; call: string | undefined; since: Date; reason: string };
   unreadMessages?: { topic: string; bytes: number; sentAt: Date }[];
   /** The number of messages that were unread when the job completed. */
   droppedMessages?: number;
@@ -115,6 +117,8 @@ interface RawSummary extends Pick<Saved, "checkpoint" | "number"> {
   waiting_for?: string | null;
   checkpoint_at_ms?: number | null;
   failed_steps?: (StepError & { name: string; reruns: boolean; saved_at_ms: number })[];
+  started_steps?: string[];
+  stopped?: { missed: string; call: string | null; since_ms: number; reason: string } | null;
   unread_messages?: { topic: string; bytes: number; sent_at_ms: number }[];
   dropped_messages?: number;
 }
@@ -127,16 +131,16 @@ export function savedOf({ steps, waits, checkpoint, number, read_only: readOnly 
 
 /** Reads that response with the fields for workflows. */
 export function historyOf(raw: Record<string, unknown>, readAt: number): WorkflowHistory {
-  const { errors = {}, order = [], optional, started = [], restarts = 0, step_attempts: stepAttempts, postpone_ms: postponeMs } = raw;
+  const { errors = {}, order = [], started = [], restarts = 0, step_attempts: stepAttempts, postpone_ms: postponeMs } = raw;
   const errorMap = new Map(Object.entries(errors as Record<string, StepError>));
-  return { ...savedOf(raw), errors: errorMap, order, optional, started, restarts, stepAttempts, postponeMs: postponeMs ?? undefined, readAt } as WorkflowHistory;
+  return { ...savedOf(raw), errors: errorMap, order, started, restarts, stepAttempts, postponeMs: postponeMs ?? undefined, readAt } as WorkflowHistory;
 }
 
 /** Reads the field `saved` of a job. */
 export function summaryOf(raw: unknown): SavedSummary {
   const {
     steps, waits, waiting_for: waitingFor, checkpoint_at_ms: checkpointAt, failed_steps: failed, unread_messages: unread,
-    dropped_messages: droppedMessages, ...rest
+    dropped_messages: droppedMessages, started_steps: startedSteps, stopped, ...rest
   } = raw as RawSummary;
   const dateOf = (ms?: number | null): Date | undefined => (ms == null ? undefined : new Date(ms));
   return {
@@ -146,6 +150,8 @@ export function summaryOf(raw: unknown): SavedSummary {
     waitingFor: waitingFor ?? undefined,
     checkpointAt: dateOf(checkpointAt),
     ...(failed && { failedSteps: failed.map(({ saved_at_ms: at, retry_in_ms: retryInMs, ...step }) => ({ ...step, retryInMs, savedAt: new Date(at) })) }),
+    ...(startedSteps?.length && { startedSteps }),
+    ...(stopped && { stopped: { missed: stopped.missed, call: stopped.call ?? undefined, since: new Date(stopped.since_ms), reason: stopped.reason } }),
     ...(unread && { unreadMessages: unread.map(({ sent_at_ms: at, ...message }) => ({ ...message, sentAt: new Date(at) })) }),
     ...(droppedMessages !== undefined && { droppedMessages }),
   };

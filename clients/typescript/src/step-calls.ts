@@ -18,7 +18,7 @@ const ATTEMPTS_MAX = 1000;
 
 /** The options of a workflow's step. */
 export interface StepOptions<Keeps extends boolean = boolean> {
-  /** How often the step is tried, from 1 to 1,000. By default the job's limit, or 3 if it has none. */
+  /** How often the step is tried, from 1 to 1,000. By default the job's limit, or 3 if it has none. With 1, a crash during the step fails the job. */
   maxAttempts?: number | undefined;
   /** With false, the step saves and returns `null`, whatever its function returns. */
   result?: Keeps | undefined;
@@ -57,7 +57,7 @@ export interface SetRequest {
   isCall?: true;
 }
 
-/** A sleep, or a wait for a signal, a message or child jobs. */
+/** A sleep, or a wait for a message or child jobs. */
 export interface WaitRequest {
   name: string;
   /** In the time of `now`. It may have passed: `due - Date.now()` is negative when the job resumes. */
@@ -87,18 +87,12 @@ export function sleepRequest(name: string, time: number | Date): WaitRequest {
   return { name, sleep: true, deadline: deadlineOf(ms, `the sleep ${name} needs a Date or`) };
 }
 
-export function signalRequest(name: string, options: Pick<ReceiveOptions, "timeoutMs">): WaitRequest {
-  checkKeys("waitFor", options, ["timeoutMs"]);
-  const { timeoutMs = Infinity } = options;
-  return { name, deadline: deadlineOf(timeoutMs, "timeoutMs must be") };
-}
-
 export function receiveRequest(name: string, given: unknown, options: ReceiveOptions): WaitRequest {
   checkKeys("receive", options, ["timeoutMs", "close", "signal"]);
   const topics = [given ?? []].flat() as string[];
   if (topics.length === 0 || topics.length > TOPICS_MAX) throw new TypeError(`the receive ${name} needs 1 to ${TOPICS_MAX} topics`);
   for (const topic of topics) checkName("topic", topic);
-  return { ...signalRequest(name, { timeoutMs: options.timeoutMs }), topics, close: options.close === true, signal: options.signal };
+  return { ...waitRequest(name, options.timeoutMs), topics, close: options.close === true, signal: options.signal };
 }
 
 export function gatherRequest(name: string, jobs: Iterable<NewJob>, options: GatherOptions, tracer: Tracer | undefined): SetRequest {
@@ -106,7 +100,7 @@ export function gatherRequest(name: string, jobs: Iterable<NewJob>, options: Gat
   if (!(Symbol.iterator in Object(jobs))) throw new TypeError("gather needs a name and a list of jobs: `job.gather(name, [task.job(input), …])`");
   const items = new ChildItems(tracer, "gather");
   for (const job of jobs) items.add(job);
-  return { wait: signalRequest(name, { timeoutMs: options.timeoutMs }), items, allowFailures: options.allowFailures };
+  return { wait: waitRequest(name, options.timeoutMs), items, allowFailures: options.allowFailures };
 }
 
 /** The arguments are a task, its input and options; or a job and options. */
@@ -115,17 +109,20 @@ export function callRequest(name: string, [child, ...rest]: unknown[], tracer: T
   if (job === undefined && typeof child !== "object") throw new TypeError("call needs a name and a task: `job.call(name, task, input)`");
   const [{ timeoutMs, ...options }, items] = [(rest[job ? 1 : 0] ?? {}) as ChildOptions, new ChildItems(tracer, "call")];
   items.add(job ? job(rest[0], options) : withoutFalseGroup({ ...(child as NewJob), ...options }));
-  return { wait: signalRequest(name, { timeoutMs }), items, isCall: true };
+  return { wait: waitRequest(name, timeoutMs), items, isCall: true };
 }
 
 /** Returns or throws what the function gets from a wait that has ended. */
-export function resultOfWait({ name, sleep, topics }: WaitRequest, end: WaitState): Json | undefined {
+export function resultOfWait({ name, sleep }: WaitRequest, end: WaitState): Json | undefined {
   if (sleep) return undefined;
-  const kind = topics ? "message for" : "signal";
-  if (end.status === "timed_out") throw new WaitTimedOut(name, kind);
+  if (end.status === "timed_out") throw new WaitTimedOut(name);
   const rounding = roundingOf(end, "value");
-  if (rounding !== undefined) throw new Refuse(`the ${kind} ${name}${rounding}`);
+  if (rounding !== undefined) throw new Refuse(`the message for ${name}${rounding}`);
   return end.value;
+}
+
+function waitRequest(name: string, timeoutMs = Infinity): WaitRequest {
+  return { name, deadline: deadlineOf(timeoutMs, "timeoutMs must be") };
 }
 
 function deadlineOf(ms: unknown, demand: string): number {

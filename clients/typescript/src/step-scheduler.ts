@@ -1,11 +1,11 @@
-// When the steps of one attempt may start, and when its job may be released. Ordinary tasks and workflows share this.
+// When the steps of one attempt may start, and when its job may be released.
 
 import { platform } from "#platform";
 
 import type { ChildItems } from "./child-items.js";
 import { ApiError } from "./errors.js";
 import type { WaitRequest, WaitState } from "./step-calls.js";
-import { RETRY_DELAY, type StepHost, type StepStore } from "./step-store.js";
+import { RETRY_DELAY, STOPPING, type StepHost, type StepStore } from "./step-store.js";
 import { now } from "./stopwatch.js";
 
 /** How long a drain holds a step back while others run, ms: they may need its result. */
@@ -21,6 +21,8 @@ export interface RunningStep {
   name: string;
   /** The number of waits that it is in. */
   waits: number;
+  /** Whether the server doesn't allow its start yet. */
+  isHeld: boolean;
 }
 
 /** The next attempt of a workflow's step. */
@@ -41,10 +43,9 @@ export class StepScheduler {
   mistake: Error | undefined;
   /** Whether the function has ended. Its waits and backoffs are then abandoned. */
   hasEnded = false;
-  /** Whether a failure is about to be reported, which a release would hide. */
-  keepsJob = false;
   readonly #host: StepHost;
   readonly #store: StepStore;
+  readonly #isReadOnly: boolean;
   readonly #yield: () => Promise<void>;
   readonly #running = new Set<RunningStep>();
   /** The running steps that are in no wait. */
@@ -60,15 +61,22 @@ export class StepScheduler {
   #snoozes = 0;
 
   /** `yieldToFunction` resolves when the function has made the calls that follow from the outcomes so far. */
-  constructor(host: StepHost, store: StepStore, yieldToFunction: () => Promise<void>) {
+  constructor(host: StepHost, store: StepStore, isReadOnly: boolean, yieldToFunction: () => Promise<void>) {
     this.#host = host;
     this.#store = store;
+    this.#isReadOnly = isReadOnly;
     this.#yield = yieldToFunction;
   }
 
   /** Whether every running step is in a wait of its own. */
   get isIdle(): boolean {
     return this.#working.size === 0;
+  }
+
+  /** Whether no step can make progress: each is held by the server, or is in a wait. */
+  get isStalled(): boolean {
+    for (const step of this.#working) if (!step.isHeld) return false;
+    return true;
   }
 
   get hasSteps(): boolean {
@@ -88,9 +96,10 @@ export class StepScheduler {
 
   /** Counts a step as running until `leave`. */
   enter(name: string): RunningStep {
-    const step = { name, waits: 0 };
+    const step = { name, waits: 0, isHeld: false };
     this.#running.add(step);
     this.#working.add(step);
+    this.notify();
     return step;
   }
 
@@ -100,16 +109,21 @@ export class StepScheduler {
     this.notify();
   }
 
+  /** A held step still prevents a release: it may be allowed soon, and the open wait may depend on it. */
+  setHeld(step: RunningStep | undefined, isHeld: boolean): void {
+    if (step) step.isHeld = isHeld;
+    this.notify();
+  }
+
   /** Calls a step's function, and the `then` of what that returns. */
   inside(step: RunningStep, work: () => unknown): Promise<unknown> {
     return enclosing.run([...(enclosing.getStore() ?? []), step], () => Promise.resolve(work()));
   }
 
   /** Resolves when a step may start, or throws if it must not. */
-  async admit(step: RunningStep, readOnly: boolean): Promise<void> {
-    if (readOnly) throw new ApiError({ error: `a job in a dead-letter queue can't save the step ${step.name}: retry the job first`, code: "wrong_state" });
-    // A release here would repeat the part of an outer step that has run.
-    if (this.#host.isDraining() && this.outerSteps().length === 0) await this.drain([step]);
+  async admit(step: RunningStep): Promise<void> {
+    if (this.#isReadOnly) throw new ApiError({ error: `a job in a dead-letter queue can't save the step ${step.name}: retry the job first`, code: "wrong_state" });
+    if (this.#host.isDraining()) await this.drain([step]);
     if (this.#isReleasing) await this.until(() => !this.#isReleasing);
     this.check();
   }
@@ -121,25 +135,28 @@ export class StepScheduler {
     return turn;
   }
 
-  /** Waits in the slot while steps work, and then releases the job. Returns `undefined` if the function ends or cancels it first. */
-  wait(request: WaitRequest, onEnd?: (end: WaitState) => void): Promise<WaitState | undefined> {
+  /** Makes a call that may stop the job, if no step can make progress and everything is saved. Otherwise returns false. */
+  whileStalled(call: () => Promise<boolean>): Promise<boolean> {
+    return this.#whenQuiet(async (mayRelease) => mayRelease && call(), () => this.isStalled && this.#snoozes === 0);
+  }
+
+  /** Waits in the slot while steps work, and then releases the job. Calls `onEnd` unless the function ends or cancels the wait first. */
+  async wait(request: WaitRequest, onEnd: (end: WaitState) => void): Promise<void> {
     const isAbandoned = (): boolean => this.hasEnded || request.signal?.aborted === true;
-    return this.asWaiting(this.outerSteps(), async () => {
-      while (!isAbandoned()) {
-        let wasIdle = false;
-        const end = await this.#whenQuiet(async (mayRelease) => {
-          wasIdle = this.isIdle;
-          const state = isAbandoned() ? undefined : await this.#ask(request, mayRelease);
-          if (state === undefined || state.status === "waiting") return undefined;
-          onEnd?.(state);
-          return state;
-        });
-        if (end !== undefined) return end;
-        const interval = Math.min(Math.max(Math.abs(request.deadline - now()), POLL_INTERVAL_MIN), POLL_INTERVAL_MAX);
-        await this.until(() => isAbandoned() || this.isIdle !== wasIdle, interval);
-      }
-      return undefined;
-    });
+    while (!isAbandoned()) {
+      let wasIdle = false;
+      const isOver = await this.#whenQuiet(async (mayRelease) => {
+        wasIdle = this.isIdle;
+        const state = isAbandoned() ? undefined : await this.#ask(request, mayRelease);
+        if (state === undefined || state.status === "waiting") return false;
+        onEnd(state);
+        return true;
+      });
+      if (isOver) return;
+
+      const interval = Math.min(Math.max(Math.abs(request.deadline - now()), POLL_INTERVAL_MIN), POLL_INTERVAL_MAX);
+      await this.until(() => isAbandoned() || this.isIdle !== wasIdle, interval);
+    }
   }
 
   /** Adds the missing children of a set, unless the function ends first. If they don't fit, it releases the job: they may need its slot. */
@@ -176,7 +193,7 @@ export class StepScheduler {
   }
 
   /** Releases the job for another worker, unless steps keep working or something is unsaved. */
-  async drain(steps = this.outerSteps()): Promise<void> {
+  async drain(steps: RunningStep[] = []): Promise<void> {
     const deadline = now() + DRAIN_TIMEOUT;
     this.#heldBack += 1;
     await this.asWaiting(steps, async () => {
@@ -193,7 +210,7 @@ export class StepScheduler {
     await this.asWaiting(this.outerSteps(), async () => {
       while (this.#host.isHeld()) {
         await this.until(() => this.isIdle);
-        await this.#whenQuiet(async (mayRelease) => mayRelease && release(), true);
+        await this.#whenQuiet(async (mayRelease) => mayRelease && release(), () => this.isIdle);
         await this.until(() => !this.#store.hasUnsaved, POLL_INTERVAL_MAX);
       }
     }).finally(() => { this.#snoozes -= 1; });
@@ -242,7 +259,7 @@ export class StepScheduler {
   }
 
   #release(): Promise<void> {
-    const { at = 0, reason = "the worker was stopping", pauseShareMs } = this.#nextRetry() ?? {};
+    const { at = 0, reason = STOPPING, pauseShareMs } = this.#nextRetry() ?? {};
     return this.#store.release(reason, this.#heldBack > 0 || this.openWait !== undefined ? 0 : at, pauseShareMs);
   }
 
@@ -252,15 +269,20 @@ export class StepScheduler {
     return retries[0] && { ...retries[0], pauseShareMs: Math.max(...retries.map(({ pauseShareMs = 0 }) => pauseShareMs)) || undefined };
   }
 
-  /** Takes a turn after a yield. `call` may release the job if no step is working or due, and everything is saved. */
-  #whenQuiet<Result>(call: (mayRelease: boolean) => Promise<Result>, isSnooze = false): Promise<Result> {
+  /** Whether no step is working or due, and the function isn't about to release the job itself. */
+  readonly #isQuiet = (): boolean => {
+    const isDue = this.#heldBack === 0 && (this.#nextRetry()?.at ?? Infinity) <= now();
+    return this.isIdle && !isDue && this.#snoozes === 0;
+  };
+
+  /** Takes a turn after a yield. `call` may release the job if the run is quiet, and everything is saved. */
+  #whenQuiet<Result>(call: (mayRelease: boolean) => Promise<Result>, isQuiet = this.#isQuiet): Promise<Result> {
     return this.inTurn(async () => {
       await this.#store.save();
       await this.#yield();
       // A release would hide the error.
       this.check();
-      const isDue = this.#heldBack === 0 && (this.#nextRetry()?.at ?? Infinity) <= now();
-      this.#isReleasing = this.isIdle && !this.#store.hasUnsaved && (isSnooze || !(isDue || this.keepsJob || this.#snoozes > 0));
+      this.#isReleasing = isQuiet() && !this.#store.hasUnsaved;
       try {
         return await call(this.#isReleasing);
       } finally {

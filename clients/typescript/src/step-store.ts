@@ -3,6 +3,7 @@
 import type { ChildItems, PageResponse } from "./child-items.js";
 import { ApiError, isFull, OutcomeUnknown, Unreachable } from "./errors.js";
 import { RESULT_MAX, type Json } from "./json.js";
+import { PendingSaveCell } from "./pending-saves.js";
 import { historyOf, type StepError, type WorkflowHistory } from "./saved.js";
 import type { WaitRequest, WaitState } from "./step-calls.js";
 import { now, pause } from "./stopwatch.js";
@@ -15,6 +16,8 @@ const WARNING_DELAY = 3000;
 /** The longest delay of a step's retry, ms: 100 years. */
 const DELAY_MAX = 100 * 365 * 86_400_000;
 
+export const STOPPING = "the worker was stopping";
+
 type Fields = Record<string, unknown>;
 
 /** What steps need of their job. */
@@ -22,6 +25,8 @@ export interface StepHost {
   id: string;
   token: number;
   hasShare: boolean;
+  /** The attempt's time limit, or `Infinity`. */
+  runMaxMs: number;
   call: (method: string, path: string, body?: Fields) => Promise<Fields>;
   /** Makes a call that may release the job, and suspends the attempt if `hasReleased` says so. */
   suspendBy: (call: () => Promise<Fields>, hasReleased: (response: Fields) => boolean) => Promise<Fields>;
@@ -30,12 +35,12 @@ export interface StepHost {
   checkHeld: () => void;
   /** Whether the job is to be released, because its worker stops. */
   isDraining: () => boolean;
+  /** Has the heartbeater send a pending save if the event loop is blocked. */
+  backUp: (cell: Int32Array) => void;
   onLost: (isCancelled: boolean) => void;
   /** Ends the attempt of a job that has failed permanently. */
   onFailed: (error: string) => never;
   warn: (rest: string) => void;
-  /** Adds a line to the job's output. */
-  log: (line: string) => void;
   /** Hides the access token in a text. */
   masked: (text: string) => string;
 }
@@ -49,12 +54,14 @@ export class StepStore {
   hasWritten = false;
   /** Whether an outcome of this attempt is saved. That resets a workflow's attempts. */
   hasAdvanced = false;
-  hasReleasedToWait = false;
   readonly #host: StepHost;
   /** The field of that name in calls. */
   readonly #workflow: true | undefined;
   #loaded: Promise<WorkflowHistory> | undefined;
   #unsaved: Entry[] = [];
+  /** A step's value that the function has got before its save. Nothing else is unsaved then. */
+  #pending: (Entry & { kind: "step" }) | undefined;
+  readonly #backup = new PendingSaveCell();
   /** Whether the attempt is marked as `unsaved`: if it is lost, the job fails instead of taking another branch. */
   #isMarked = false;
   #retryAt = 0;
@@ -65,9 +72,13 @@ export class StepStore {
     this.#workflow = isWorkflow || undefined;
   }
 
-  /** Whether a shortage has left something unsaved. */
+  /** Whether a value is pending, or a shortage has left something unsaved. */
   get hasUnsaved(): boolean {
-    return this.#unsaved.length > 0 || this.#isMarked;
+    return this.hasPending || this.#unsaved.length > 0 || this.#isMarked;
+  }
+
+  get hasPending(): boolean {
+    return this.#pending !== undefined;
   }
 
   /** What earlier attempts have saved. Only the first call reads it. */
@@ -78,9 +89,9 @@ export class StepStore {
   /** Saves what is unsaved, and then this entry. Just after a rejection, it only tries if that is urgent. */
   async save(entry?: Entry, isUrgent = this.#workflow && !this.#isMarked): Promise<void> {
     this.#host.checkHeld();
-    if (entry && "json" in entry && !isTextWithin(entry.json, RESULT_MAX)) {
-      await this.#fail(`${entry.kind === "step" ? `the step ${entry.name}` : "a checkpoint"} has more than ${RESULT_MAX} bytes`);
-    }
+    const pending = this.#takePending();
+    if (pending) this.#unsaved.push(pending);
+    if (entry?.kind === "checkpoint" && !isTextWithin(entry.json, RESULT_MAX)) await this.#fail(`a checkpoint has more than ${RESULT_MAX} bytes`);
     if (entry?.kind === "checkpoint") this.#unsaved = this.#unsaved.filter(({ kind }) => kind !== "checkpoint");
     if (entry) this.#unsaved.push(entry);
     while (this.#unsaved.length > 0 && (isUrgent || now() >= this.#retryAt)) {
@@ -97,6 +108,34 @@ export class StepStore {
     this.#isMarked = unsaved;
   }
 
+  /** Keeps a step's value for the next `proceed` or `save`. Returns false if it must be saved at once. */
+  defer(name: string, json: string): boolean {
+    if (this.hasUnsaved) return false;
+    const { id, token } = this.#host;
+    this.#host.checkHeld();
+    this.#pending = { kind: "step", name, json };
+    this.hasWritten = true;
+
+    const fields = JSON.stringify({ work_id: id, token, step: name, workflow: true });
+    const cell = this.#backup.put(`${fields.slice(0, -1)},"value":${json}}`);
+    if (cell) this.#host.backUp(cell);
+    return true;
+  }
+
+  /** Asks whether the run may go on, and saves the pending value with the same request. Throws if the server stops the job. */
+  async proceed(request: Fields, keepsLease: boolean): Promise<Fields> {
+    const isStop = ({ status }: Fields): boolean => status === "stopped";
+    const post = (save?: Fields): Promise<Fields> => this.#post("proceed", { ...request, keep_lease: keepsLease || undefined, save });
+    const ask = keepsLease ? post : (save?: Fields): Promise<Fields> => this.#host.suspendBy(() => post(save), isStop);
+    const response = (await this.#askWithPending(ask)) ?? (await this.#withinLimits(ask));
+    if (!isStop(response)) return response;
+
+    this.#host.warn(`has stopped: ${String(response["reason"])}`);
+    if (keepsLease) await this.#host.suspendBy(() => Promise.resolve(response), isStop);
+    this.#host.checkHeld();
+    return response;
+  }
+
   /** Saves an error that isn't final. Returns the time until the step's retry, or `undefined` in a shortage. */
   async saveRetry(step: string, error: StepError, afterMs: number | undefined): Promise<number | undefined> {
     const body = { step, workflow: true, error: { ...error, retry_in_ms: afterMs && Math.min(Math.ceil(afterMs), DELAY_MAX) } };
@@ -107,9 +146,9 @@ export class StepStore {
   /** Returns a wait's state, or `undefined` if a shortage refuses it. Throws if the job is released to wait, until `wakeAt` at most. */
   async wait({ name, deadline, sleep, topics, close }: WaitRequest, keepsLease: boolean, wakeAt = Infinity): Promise<WaitState | undefined> {
     const request = { name, sleep, topics, close };
-    const body = { ...request, workflow: this.#workflow, timeout_ms: msUntil(deadline), wake_in_ms: msUntil(wakeAt), keep_lease: keepsLease || undefined };
+    const body = { ...request, workflow: true, timeout_ms: msUntil(deadline), wake_in_ms: msUntil(wakeAt), keep_lease: keepsLease || undefined };
     const post = (): Promise<Fields> => this.#post("wait", body);
-    const state = await this.#write(keepsLease ? post : () => this.#host.suspendBy(post, ({ status }) => (this.hasReleasedToWait = status === "waiting")));
+    const state = await this.#write(keepsLease ? post : () => this.#host.suspendBy(post, ({ status }) => status === "waiting"));
     this.#host.checkHeld();
     if (state !== undefined && state["status"] !== "waiting") {
       this.hasAdvanced = true;
@@ -149,26 +188,35 @@ export class StepStore {
     this.#host.checkHeld();
   }
 
-  /** Extends the lease, which ends at the job's time limit at the latest. Returns 0 if that fails. */
-  async leaseLeftMs(): Promise<number> {
-    const { id, token, call } = this.#host;
-    const response = await call("POST", "/work/heartbeat", { items: [{ work_id: id, token }] }).catch(() => ({ items: [] }));
-    const { items } = response as { items?: { lease_expires_in_ms?: number }[] };
-    // An inline job has no lease.
-    return items === undefined ? Infinity : (items[0]?.lease_expires_in_ms ?? 0);
-  }
-
   async #read(): Promise<WorkflowHistory> {
     const { id, token, call } = this.#host;
-    const path = `/work/saved/${encodeURIComponent(id)}?token=${token}${this.#workflow ? "&workflow=true" : ""}`;
+    const path = `/work/saved/${encodeURIComponent(id)}?token=${token}${this.#workflow ? "&workflow=true&messages=true" : ""}`;
     return historyOf(await this.#retry(() => call("GET", path)), now());
+  }
+
+  #takePending(): (Entry & { kind: "step" }) | undefined {
+    const pending = this.#pending;
+    this.#pending = undefined;
+    this.#backup.take();
+    return pending;
+  }
+
+  /** Returns `undefined` if no value is pending, or if a shortage has left it unsaved. */
+  async #askWithPending(ask: (save: Fields) => Promise<Fields>): Promise<Fields | undefined> {
+    const pending = this.#takePending();
+    if (pending === undefined) return undefined;
+
+    const response = await this.#write(() => ask({ step: pending.name, value: JSON.parse(pending.json) }));
+    if (response === undefined) await this.save(pending, false);
+    else this.hasAdvanced = true;
+    return response;
   }
 
   /** Returns `undefined` in a shortage. */
   async #send(entry: Entry): Promise<object | undefined> {
     if (entry.kind === "outcome") return this.#write(() => this.#post(entry.verb, entry.body));
     const value = JSON.parse(entry.json) as Json;
-    if (entry.kind === "step") return this.#write(() => this.#post("save", { step: entry.name, value, workflow: this.#workflow }));
+    if (entry.kind === "step") return this.#write(() => this.#post("save", { step: entry.name, value, workflow: true }));
     const saved = await this.load();
     try {
       const response = await this.#write(() => this.#post("save", { number: saved.number + 1, value }));
@@ -192,17 +240,26 @@ export class StepStore {
     return undefined;
   }
 
-  /** Returns the error if there is no space. Beyond the limits, the job fails permanently. */
+  /** Returns the error if there is no space. */
   async #writeUnlessFull(call: () => Promise<Fields>): Promise<Fields | ApiError> {
     this.hasWritten = true;
     try {
-      return await this.#retry(call, isFull);
+      return await this.#withinLimits(call, isFull);
+    } catch (error) {
+      if (error instanceof ApiError && isFull(error)) return error;
+      throw error;
+    }
+  }
+
+  /** Makes a call like `#retry`. Beyond the limits, the job fails permanently. */
+  async #withinLimits(call: () => Promise<Fields>, isFinal?: (error: ApiError) => boolean): Promise<Fields> {
+    try {
+      return await this.#retry(call, isFinal);
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
       if (error.details["job_failed"] === true) this.#host.onFailed(error.message);
       if (error.code === "payload_too_large") await this.#fail(error.message);
-      if (!isFull(error)) throw error;
-      return error;
+      throw error;
     }
   }
 

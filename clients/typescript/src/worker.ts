@@ -2,6 +2,7 @@
 
 import { platform } from "#platform";
 
+import { changedOf, WORKFLOW_OPTIONS, type WorkflowOptions } from "./changed.js";
 import { currentJob, LOSSES, type Claimed, type JobOutcome, type ReleaseOptions } from "./claimed.js";
 import type { ClaimOptions, NextClaimOptions } from "./claims.js";
 import { Client } from "./client.js";
@@ -19,8 +20,8 @@ import { checkedNumber } from "./options.js";
 import { SharePauseTracker } from "./pauses.js";
 import { BUSY } from "./requeue.js";
 import { queueWarnings, startupLine } from "./startup.js";
+import { STOPPING } from "./step-store.js";
 import { pause, Stopwatch } from "./stopwatch.js";
-import { checkStrict } from "./workflow.js";
 
 /** How long one claim waits for jobs, ms. */
 const CLAIM_WAIT = 20_000;
@@ -54,10 +55,8 @@ const FLUSH_TIMEOUT = 5000;
 /** How long a worker waits for `onError`, and for its cleanup if the process must end now, ms. */
 const HANDLER_TIMEOUT = 2000;
 
-const STOPPING = "the worker was stopping";
-
 /** The options of a worker. */
-export interface WorkerOptions extends Pick<ClaimOptions, "types" | "leaseMs" | "capacity" | "rank" | "dependencies"> {
+export interface WorkerOptions extends WorkflowOptions, Pick<ClaimOptions, "types" | "leaseMs" | "capacity" | "rank" | "dependencies"> {
   /** How many jobs it has at a time: 1. */
   concurrency?: number;
   /** How long running jobs may go on once the worker is told to stop; then they are requeued, uncounted. For ever, unless it says so. */
@@ -67,10 +66,6 @@ export interface WorkerOptions extends Pick<ClaimOptions, "types" | "leaseMs" | 
    * workers of an app, else false.
    */
   killWhenBlocked?: boolean;
-  /** Whether the function is a workflow: its steps have their own retries, and every run replays their outcomes, errors too. */
-  workflow?: boolean;
-  /** Whether a workflow's run stops instead of leaving the path of the job's saved steps, as after a deploy. */
-  strict?: boolean;
   /** By default one of its own. */
   client?: Client;
   /** Receives warnings; by default the client's `onWarning`, or `console.warn`. */
@@ -92,7 +87,7 @@ export interface WorkerOptions extends Pick<ClaimOptions, "types" | "leaseMs" | 
 }
 
 /** The options that `App.run` shares with a plain worker. */
-export const RUN_OPTIONS: OptionTypes<Omit<WorkerOptions, "types" | "client" | "workflow" | "strict">> = {
+export const RUN_OPTIONS: OptionTypes<Omit<WorkerOptions, "types" | "client" | keyof WorkflowOptions>> = {
   concurrency: "any", drainMs: "any", leaseMs: "any", capacity: "any", rank: "any", livenessFile: "any",
   burst: "boolean", dependencies: "boolean", killWhenBlocked: "boolean", handleSignals: "boolean",
   onStart: "function", onStop: "function", onInfo: "function", onWarning: "function", onError: "function",
@@ -142,7 +137,7 @@ export class Worker {
     queues: string | string[], work: (job: Claimed) => unknown, options: WorkerOptions = {}, tasks?: ReadonlyMap<string, { queue: string }>,
   ) {
     this.#warn = warnerOf(options.onWarning ?? options.client?.warn);
-    if (!tasks) checkOptions(options, { ...RUN_OPTIONS, types: "any", client: "any", workflow: "boolean", strict: "boolean" }, "new Worker", this.#warn);
+    if (!tasks) checkOptions(options, { ...RUN_OPTIONS, types: "any", client: "any", ...WORKFLOW_OPTIONS }, "new Worker", this.#warn);
     if (typeof work !== "function") throw new TypeError("a worker needs a function: `new Worker(queue, async (job) => …, options)`");
     if (isGenerator(work)) throw new TypeError("the worker's function is a generator (`function*`): use a regular or async function");
     this.#queues = typeof queues === "string" ? [queues] : queues;
@@ -151,8 +146,8 @@ export class Worker {
     this.#drainMs = checkedNumber("drainMs", options.drainMs ?? Infinity);
     this.#tasks = tasks;
     this.client = options.client ?? new Client({ onWarning: this.#warn });
-    checkStrict(options);
-    const run = options.workflow === true ? (job: Claimed): unknown => job.runWorkflow(() => work(job), options.strict) : work;
+    const changed = changedOf(options);
+    const run = options.workflow === true ? (job: Claimed): unknown => job.runWorkflow(() => work(job), changed) : work;
     this.#work = options.dependencies === true && !tasks ? withOmittedResults(run, this.client) : run;
     // BullMQ's workers start by themselves.
     if (hasRun === undefined) platform.beforeExit(() => { if (!hasRun) this.#warn("a worker was created but never started; call `await worker.run()`"); });
@@ -463,7 +458,7 @@ export class Worker {
     job.onLose = () => { late = setTimeout(check, ABORT_TIMEOUT, true); };
     try {
       const result = await job.enter(() => this.#work(job));
-      job.checkWaits();
+      job.checkCalls();
       onEnd({ result });
     } catch (thrown) {
       const saving = job.beforeFailure();

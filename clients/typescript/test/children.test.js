@@ -148,8 +148,8 @@ describe("inline", () => {
     ]) {
       await assert.rejects(inline((...given) => work(...given).catch(() => "caught")), (error) => error instanceof Refuse && message.test(error.message), `${message}`);
     }
-    await assert.rejects(inline((job, double) => job.call("a", double, 1), {}), /`call` requires a workflow/);
-    await assert.rejects(inline((job) => job.gather("a", []), {}), /`gather` requires a workflow/);
+    await assert.rejects(inline((job, double) => job.call("a", double, 1), {}), /`job.call` requires a workflow/);
+    await assert.rejects(inline((job) => job.gather("a", []), {}), /`job.gather` requires a workflow/);
     assert.equal(await inline((job, _, keyed) => job.call("a", keyed, 7, { unique: false, group: false })), 7);
   });
 
@@ -191,7 +191,7 @@ describe("on a server", { concurrency: 4 }, () => {
         });
         return all(done.results());
       });
-      const failure = new RegExp(`ChildFailed: 1 of 3 children of parts were unsuccessful: child \\w+ failed: down${isHandled ? "\n.*--only parts" : "$"}`);
+      const failure = /ChildFailed: 1 of 3 children of parts were unsuccessful: child \w+ failed: down$/;
       await assert.rejects(parent.result(SOON), failure);
       assert.equal((await parent.wait()).children.failed, 1);
       await server.queue("retry", parent.id);
@@ -217,7 +217,7 @@ describe("on a server", { concurrency: 4 }, () => {
     assert.deepEqual([isTimeout, await parent.result(SOON)], [true, "late"]);
   });
 
-  test("other items in a replay keep the counts, but their results fail the job", async (context) => {
+  test("other items in a changed set keep the counts, but their results fail the job", async (context) => {
     const { start, double } = setUp(context);
     let [runs, counts, called] = [0];
     const parent = await start(async (job) => {
@@ -226,8 +226,8 @@ describe("on a server", { concurrency: 4 }, () => {
       const done = await job.gather("some", [double.job(runs)]);
       counts = await done.counts();
       return all(done.results());
-    });
-    await assert.rejects(parent.result(SOON), /jobs of some differ.*in a step.*`queue retry \w+ --from some`$/);
+    }, { changed: ["some"], maxAttempts: 1 });
+    await assert.rejects(parent.result(SOON), /jobs of some differ.*in a step/);
     assert.deepEqual([runs, called, counts.completed], [3, 2, 1]);
   });
 
@@ -245,8 +245,8 @@ describe("on a server", { concurrency: 4 }, () => {
     assert.deepEqual([attempt, attempts.at(-1).reason], [0, "no space for its children: There is no space."]);
     inputs.reverse();
     await client.change(parent.id, { delayMs: 0 });
-    await assert.rejects(parent.result(SOON), /jobs of parts differ.*--from parts/);
-    assert.deepEqual([pages, await childrenOf(parent.id)], [[3, 2, 0], 1]);
+    await assert.rejects(parent.result(SOON), /jobs of parts differ/);
+    assert.deepEqual([pages, await childrenOf(parent.id)], [[3, 2, 0, 0, 0], 1]);
   });
 
   test("in a shortage, a parent saves its steps behind an empty page before it adds children", async (context) => {
@@ -279,10 +279,10 @@ describe("on a server", { concurrency: 4 }, () => {
       const done = await job.gather("long", [long.job()]);
       const read = all(done.results()).then(() => order.push("read"));
       await Promise.all([read, job.step("quick", () => 1).then(() => order.push("step"))]);
-      await job.waitFor("replay");
+      await job.receive("replay", "replay");
     });
     await reaches(parent.id, (job) => job.waitingFor === "replay");
-    await client.signal(parent.id, "replay");
+    await client.send(parent.id, "replay");
     await parent.result(SOON);
     assert.deepEqual(orders.slice(1).map(String), ["read,step", "read,step"]);
   });

@@ -40,9 +40,13 @@ export async function use(): Promise<number> {
     const date: Date = await job.step("c", () => new Date());
     // @ts-expect-error -- There may be no checkpoint.
     const last: Sent = await job.lastCheckpoint<Sent>();
-    const mail: Mail = await job.waitFor<Mail>("mail", { timeoutMs: 1000 });
-    return [nothing, date, last, mail, await job.waitFor("any"), await job.lastCheckpoint()];
-  });
+    // @ts-expect-error -- Signals were removed.
+    await job.waitFor("mail");
+    return [nothing, date, last, await job.lastCheckpoint()];
+  }, { workflow: true, changed: ["audit", "notify-*"] });
+  // @ts-expect-error -- It is a list.
+  app.task("changed", () => null, { workflow: true, changed: "audit" });
+  await app.inline(() => null, { previous: { [send.type]: ({ to }: Mail, job) => job.step("send", () => to) } });
   app.task("workflow", async (_, job): Promise<string> => {
     const unused: null = await job.step("a", () => new Map(), { result: false });
     const count: number = await job.step("b", () => job.restarts, { maxAttempts: 5 });

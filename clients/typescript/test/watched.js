@@ -10,7 +10,7 @@ export function watched(context, intercept = (_, send) => send()) {
   own.call = async (method, path, body, options) => {
     const [verb, send] = [path.split("/")[2], () => call(method, path, body, options)];
     if (["claim_batch", "get", "announce", undefined].includes(verb)) return send();
-    calls.push(body?.keep_lease ? "poll" : verb);
+    calls.push(verb === "wait" && body.keep_lease ? "poll" : verb);
     return intercept(verb, send, body);
   };
   let stop;

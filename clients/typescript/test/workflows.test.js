@@ -26,10 +26,10 @@ const waits = (id, name) => reaches(id, (job) => job.waitingFor === name);
 const failedSteps = async (id) => Object.fromEntries((await client.get(id)).saved.failedSteps.map(({ name, reruns }) => [name, reruns]));
 
 /** Adds a job to a queue of its own, and starts a worker. */
-async function start(context, id, work, { intercept, ...options } = {}) {
+async function start(context, id, work, { intercept, changed, ...options } = {}) {
   const added = await client.add(null, { id, queue: id, backoff: { initialMs: 10 }, ...options });
   const { run, ...seen } = watched(context, intercept);
-  return { ...seen, stop: run(id, work, WORKFLOW), result: () => added.result({ timeoutMs: 30_000 }) };
+  return { ...seen, stop: run(id, work, { ...WORKFLOW, changed }), result: () => added.result({ timeoutMs: 30_000 }) };
 }
 
 test("a refunded order never ships, even after an operator's retries", async (context) => {
@@ -47,7 +47,8 @@ test("a refunded order never ships, even after an operator's retries", async (co
     if (name === "refund") broken.clear();
     await client.retry("saga");
   }
-  await assert.rejects(result(), /step ship failed.*\n.*queue retry saga --only ship/);
+  await assert.rejects(result(), /step ship failed: RangeError: down$/);
+  await assert.rejects(client.retry("saga", { only: "ship" }), ({ code, details }) => code === "wrong_state" && details.later_steps.includes("refund"));
   await stop();
   assert.deepEqual([done, await failedSteps("saga"), errors.length], [["charge", "invoice", "refund"], { ship: false }, 3]);
 });
@@ -60,11 +61,11 @@ test("the approved fallback is published, and every run gets the same error", as
       seen.push([step, type, message]);
       return job.step("template", () => "plain");
     }));
-    await job.waitFor("approval");
+    await job.receive("approval", "approval");
     return job.step("publish", () => draft);
   });
   await waits("fallback", "approval");
-  await client.signal("fallback", "approval");
+  await client.send("fallback", "approval");
   assert.deepEqual([await result(), seen[1], seen[0].slice(0, 2)], ["plain", seen[0], ["write", "RangeError"]]);
   assert.ok(!`${seen}${warnings}`.includes(server.token));
 });
@@ -126,12 +127,12 @@ test("a race keeps its winner, and its loser ends before the job", async (contex
   const { result, warnings } = await start(context, "race", async (job) => {
     const slow = (name, count, end) => job.step(name, () => until("the other has won", () => winners.length === count).then(end), ONCE);
     winners.push(await Promise.race([slow("slow", 1, () => "slow"), job.step("fast", () => "fast")]));
-    await job.waitFor("go");
+    await job.receive("go", "go");
     winners.push(await Promise.race([slow("hung", 3, () => winners.push("loser") && down()), job.sleep("limit", 10).then(() => "limit")]));
     return winners;
   });
   await waits("race", "go");
-  await client.signal("race", "go");
+  await client.send("race", "go");
   assert.deepEqual([await result(), warnings.length], [["fast", "fast", "limit", "loser"], 1]);
 });
 
@@ -141,11 +142,11 @@ test("a cancelled receive leaves its message for the next round", async (context
     const race = new AbortController();
     await Promise.race([job.receive("order", "order", { signal: race.signal }), job.step("work", () => 1)]).finally(() => race.abort());
     await job.step("send", () => client.send("loser", "order", "tea"), { result: false });
-    await job.waitFor("go");
+    await job.receive("go", "go");
     return job.restart();
   });
   await waits("loser", "go");
-  await client.signal("loser", "go");
+  await client.send("loser", "go");
   assert.deepEqual([await result(), errors], ["tea", []]);
 });
 
@@ -200,17 +201,17 @@ test("a new outcome resets the attempts, so no final failure is logged", async (
   assert.deepEqual([await result(), errors], [4, []]);
 });
 
-test("a deploy may add and remove steps", async (context) => {
+test("a deploy may add and remove the steps that it lists", async (context) => {
   let names = ["removed", "kept"];
   const ran = [];
   const { result } = await start(context, "deploy", async (job) => {
     for (const name of names) await job.step(name, () => ran.push(name));
-    for (const name of "ab") await job.waitFor(name);
-  });
+    for (const name of "ab") await job.receive(name, name);
+  }, { changed: ["added", "remov*"] });
   for (const name of "ab") {
     await waits("deploy", name);
     names = ["added", "kept"];
-    await client.signal("deploy", name);
+    await client.send("deploy", name);
   }
   await result();
   assert.deepEqual(ran, ["removed", "kept", "added"]);
@@ -228,7 +229,7 @@ test("a drain releases a job whose function has ended before its step started", 
 test("branches that nobody awaits yet don't crash a worker that drains", async (context) => {
   await client.add(null, { queue: "branches" });
   const program = startProgram(context, `const worker = new (require("quorate").Worker)("branches", async (job) => {
-    const branches = [job.waitFor("go").then(String), job.step("a", () => JSON.parse(""), { maxAttempts: 1 }).then(String)];
+    const branches = [job.receive("go", "go").then(String), job.step("a", () => JSON.parse(""), { maxAttempts: 1 }).then(String)];
     await job.step("b", () => worker.stop());
     await job.step("c", () => 1);
     await Promise.all(branches);
@@ -239,9 +240,10 @@ test("branches that nobody awaits yet don't crash a worker that drains", async (
 
 test("the function's own release and completion wait for the other steps", async (context) => {
   const ran = [];
+  let snoozes = 0;
   const { result } = await start(context, "own", async (job) => {
     const slow = (name) => job.step(name, () => pause(30).then(() => ran.push(name)));
-    await Promise.all([slow("a"), job.step("snooze", () => ran.length > 0 || job.release(), ONCE)]);
+    await Promise.all([slow("a"), job.step("snooze", () => snoozes++ >= 2 || job.release(), { maxAttempts: 2 })]);
     await Promise.all([slow("b"), job.complete(ran)]);
   });
   assert.deepEqual(await result(), ["a", "b"]);
@@ -251,15 +253,15 @@ test("a shortage marks the attempt first, and keeps the order of outcomes", asyn
   let [isShort, tries] = [true, 0];
   const events = [];
   const intercept = async (verb, send, body) => {
-    if (isShort && verb === "save") throw new ApiError(FULL);
+    if (isShort && (verb === "save" || body?.save)) throw new ApiError(FULL);
     if (verb === "start") events.push(body.unsaved);
     return send();
   };
   const { calls } = await start(context, "short", async (job) => {
-    events.push(await job.step("a", () => (tries++ === 0 ? raise(new Retry("", 20)) : "a")));
+    events.push(await job.step("a", () => (tries++ === 0 ? raise(new Retry("", 20)) : pause(25, "a"))));
     await job.sleep("nap", 20);
     await job.step("b", down, ONCE).catch(() => { isShort = false; });
-    await job.waitFor("go");
+    await job.receive("go", "go");
   }, { intercept });
   await waits("short", "go");
   const { order } = await client.call("GET", "/work/saved/short?workflow=true");
@@ -277,9 +279,9 @@ test("a restart survives a shortage and a lost response", async (context) => {
 });
 
 /** Runs a function as a task without a server. */
-function inline(work, inputs, options = WORKFLOW) {
+function inline(work, inputs) {
   const app = new App({ onWarning: () => undefined });
-  const task = app.task("task", (_, job) => work(job), options);
+  const task = app.task("task", (_, job) => work(job), WORKFLOW);
   return app.inline(async () => (await task.add()).result(), inputs);
 }
 
@@ -295,10 +297,17 @@ test("misuse fails the job permanently, even if it is caught", async () => {
     [(job) => job.step("a", () => job.step("b", down).catch(() => 1)), /step b is inside the step a/],
     [(job) => job.step("a", () => job.sleep("b", 1)), /wait is inside/],
     [(job) => job.step("a", () => job.restart()), /restart is inside/],
-    [(job, wait = job.waitFor("go")) => job.step("a", () => wait), /`await` of the wait go is inside/],
-    [(job) => Promise.race([job.waitFor("a"), job.sleep("b", 1)]), /a and b at once/],
+    [(job, wait = job.receive("go", "go")) => job.step("a", () => wait), /`await` of the wait go is inside/],
+    [(job) => Promise.race([job.receive("a", "a"), job.sleep("b", 1)]), /a and b at once/],
     [(job) => job.step("a", down, { maxAttempts: 0 }), /maxAttempts must be/],
     [(job) => job.step("a", down, { retries: 1 }), /"retries" for step; use maxAttempts/],
+    [(job) => job.receive("a", "a", { timeout: 1000 }), /use timeoutMs/],
+    [(job) => job.receive("a", "a", 1000), /must be an object.*timeoutMs/],
+    [(job) => Promise.all([job.sleep("a", 0), job.receive("a", "a")]), /two waits named a/],
+    [(job) => job.sleep("a", "1h"), /a Date or a number of milliseconds, not "1h"/],
+    [(job) => job.sleep("a", new Date(NaN)), /invalid date/],
+    ...["", "a\n", "ü".repeat(129), "\ud800", 7].map((name) => [(job) => job.step(name, down), /the name of a step/]),
+    [(job) => job.waitFor("go"), /waitFor` was removed.*job.receive\("go", \["go"\]\)/],
     [(job) => job.receive("a", []), /1 to 16 topics/],
   ]) {
     let runs = 0;
@@ -315,12 +324,6 @@ test("a call that misses its place in the order fails the job", async () => {
     isSaved = await job.step("late", () => true);
     await slow;
   }), /step late was called later than in an earlier run/);
-});
-
-test("ordinary tasks name the option that a call requires", async () => {
-  for (const work of [(job) => job.receive("a", "b"), (job) => job.restart(), (job) => job.step("a", down, ONCE)]) {
-    await assert.rejects(inline(work, {}, {}), /requires a workflow.*workflow: true/);
-  }
 });
 
 test("the programs run inline, and as direct calls", async () => {
@@ -343,6 +346,14 @@ test("the README's purchase and cart run inline", async () => {
     assert.deepEqual(await (await tasks.cart.add()).result(), ["tea"]);
   }, { messages: [["add", "tea"], ["checkout"]] });
   assert.deepEqual(done, ["charge", ...Array(5).fill("ship"), "refund"]);
+});
+
+test("the README's deploy passes its test", async () => {
+  const [app, done] = [new App(), []];
+  const shop = { audit: () => done.push("audit"), charge: () => done.push("charge") };
+  const [program] = readFileSync(new URL("../README.md", import.meta.url), "utf8").match(/^const checkout =[^]*?(?=```)/m);
+  await new Function("app", "shop", `${program}; return testDeploy();`)(app, shop);
+  assert.deepEqual(done, ["charge", "audit"]);
 });
 
 test("inline replays at each wait and after the end, and finds differences", async () => {
