@@ -63,7 +63,7 @@ pub enum Promise {
     S28,
     /// A message sent through the SQS API is delivered until it is deleted, and the messages of a group in order.
     S31,
-    /// An acknowledged save or signal stays as it is, and a former lease holder never saves.
+    /// An acknowledged save or message stays as it is, and a former lease holder never saves.
     S32,
     /// A leader that crashed is replaced.
     L1,
@@ -125,7 +125,7 @@ impl Promise {
             Self::S27 => "an add with a unique key creates a job only if its mode finds none",
             Self::S28 => "no grant exceeds the limits of its share or falls into its pause",
             Self::S31 => "a message of SQS arrives until it is deleted, and a group in order",
-            Self::S32 => "saves and signals stay, and only the lease holder saves",
+            Self::S32 => "saves and messages stay, and only the lease holder saves",
             Self::L1 => "a leader that crashed is replaced: the time without a write",
             Self::L2 => "a leader that hangs or is cut off is replaced: the time without a write",
             Self::L3 => "the loss of another node stops nothing: the time without a write",

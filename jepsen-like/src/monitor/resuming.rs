@@ -125,13 +125,14 @@ fn send(api: &mut FailoverClient, job: &str, call: &ResumeCall) -> Option<Value>
         ResumeCall::Checkpoint(token, number, value) => {
             ("/work/save", json!({"token": token, "number": number, "value": value}))
         }
-        ResumeCall::Wait(token, name) => ("/work/wait", json!({"token": token, "name": name})),
-        ResumeCall::Signal(name, value) => ("/work/signal", json!({"name": name, "value": value})),
-        ResumeCall::ReadSaved => {
-            // A job that is gone has lost its values.
-            let (is_ok, response) = api.get(&format!("/work/saved/{job}"))?;
-            return (is_ok || response["code"] == "not_found").then_some(response);
+        ResumeCall::Receive(token, topic) => (
+            "/work/wait",
+            json!({"token": token, "name": topic, "workflow": true, "topics": [topic]}),
+        ),
+        ResumeCall::Send(topic, value) => {
+            ("/work/send", json!({"topic": topic, "key": topic, "value": value}))
         }
+        ResumeCall::ReadSaved => return read_saved(api, job),
         ResumeCall::ReadState => {
             let (is_ok, response) = api.get(&format!("/work/get/{job}"))?;
             return is_ok.then(|| json!({"state": response["state"]}));
@@ -140,4 +141,17 @@ fn send(api: &mut FailoverClient, job: &str, call: &ResumeCall) -> Option<Value>
     };
     body["work_id"] = job.into();
     api.ask(path, &body).and_then(|(is_ok, response)| is_ok.then_some(response))
+}
+
+/// Reads a job's saved values, and adds its `unread_messages`.
+fn read_saved(api: &mut FailoverClient, job: &str) -> Option<Value> {
+    // A job that is gone has lost its values.
+    let mut read = |path: &str| {
+        let (is_ok, response) = api.get(&format!("{path}/{job}"))?;
+        (is_ok || response["code"] == "not_found").then_some(response)
+    };
+    let summary = read("/work/get")?;
+    let mut saved = read("/work/saved")?;
+    saved["unread_messages"] = summary["saved"]["unread_messages"].clone();
+    Some(saved)
 }

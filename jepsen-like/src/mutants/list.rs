@@ -61,7 +61,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     in_snapshots("M32", "a snapshot forgets the audit", "kill", "mixed"),
     server("M43", "a delayed checkpoint undoes a later one", "pause", "mixed"),
     server("M44", "a save takes any token", "pause", "mixed"),
-    server("M45", "a signal before its wait is dropped", "pause", "mixed"),
+    server("M45", "a message before its receive is dropped", "pause", "mixed"),
     server("M50", "a busy server calls workers gone", "cpu-short", "mixed"),
     harness("H1", "kill -9 kills nobody", "kill"),
     harness("H2", "the final read is left out", "kill"),

@@ -78,7 +78,7 @@ const COMMANDS: [&str; 27] = [
     "fail",
     "release",
     "save",
-    "signal",
+    "proceed",
     "send",
     "restart",
     "cancel",

@@ -15,7 +15,7 @@
 //!   callers that add the same keys ─▶ keys ──▶ S27 an add merges when it must
 //!   workers that press against limits ─▶ shares ──▶ S28 no grant exceeds them
 //!   clients of the SQS API ────▶ messages ──▶ S31 each arrives until it is deleted, groups in order
-//!   jobs that resume ──────────▶ resumed ──▶ S32 saves and signals stay
+//!   jobs that resume ──────────▶ resumed ──▶ S32 saves and messages stay
 //!   data from before an upgrade ─▶ fixture, carry-over ──▶ U1 it is preserved, U2 it can be used
 //! ```
 //! All these records are lines of the history, so that `check` can check them again. A history without such lines is

@@ -1,8 +1,10 @@
-//! S32: an acknowledged save is never undone or changed, a former lease holder never saves, and an acknowledged signal is
-//! never lost.
+//! S32: an acknowledged save is never undone or changed, a former lease holder never saves, and an acknowledged message is
+//! either unread or received, once.
 //!
 //! One client makes all calls about a job, one after the other. A call that didn't succeed may take effect at any later
 //! time, or never. That includes refusals, because an earlier try of the same call may still be under way.
+//!
+//! A job gets one message per topic, which is also the message's key and the name of its receive.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +15,7 @@ use crate::checker::{CheckerResult, CheckerResultBuilder, Promise};
 
 const SAVES: &str = "saves";
 const STALE_SAVES: &str = "stale saves tried";
-const SIGNALS: &str = "signals";
+const MESSAGES: &str = "messages";
 const WAKES: &str = "states read after a wait";
 const READS: &str = "reads of saved values";
 
@@ -36,11 +38,11 @@ pub enum ResumeCall {
     Step(u64, String, u64),
     /// A save: the token, the checkpoint's number and its value.
     Checkpoint(u64, u64, u64),
-    /// A wait without a timeout: the token and the signal's name.
-    Wait(u64, String),
-    /// A signal: its name and its value.
-    Signal(String, u64),
-    /// A read of the saved values.
+    /// A receive without a timeout: the token and the topic.
+    Receive(u64, String),
+    /// A message: its topic and its value.
+    Send(String, u64),
+    /// A read of `unread_messages`, and then of the saved values. In this order, it can't miss a message that is received meanwhile.
     ReadSaved,
     /// A read of the job's `state`.
     ReadState,
@@ -72,7 +74,7 @@ impl SavedValueChecker {
 
     /// Returns `None` for a history without such jobs.
     pub fn finish(self) -> Option<CheckerResult> {
-        let mut needed = [SAVES, STALE_SAVES, SIGNALS, WAKES, READS].into_iter();
+        let mut needed = [SAVES, STALE_SAVES, MESSAGES, WAKES, READS].into_iter();
         let untested = needed.find(|count| self.finding.counts.get(count) == 0);
         let untested = untested.map(|count| format!("0 {count}"));
         self.is_shown.then(|| self.finding.close(Promise::S32, untested))
@@ -84,7 +86,7 @@ impl SavedValueChecker {
 enum Key<'a> {
     Step(&'a str),
     Checkpoint(u64),
-    Signal(&'a str),
+    Message(&'a str),
 }
 
 /// What the calls so far prove about a job.
@@ -98,8 +100,10 @@ struct JobModel<'a> {
     sent: BTreeSet<(Key<'a>, u64)>,
     /// The values that were acknowledged or read.
     known: BTreeMap<Key<'a>, u64>,
-    /// The signals that the job may wait for.
+    /// The messages that the job may wait for.
     awaited: BTreeSet<Key<'a>>,
+    /// The topics whose messages have left the mailbox.
+    received: BTreeSet<&'a str>,
 }
 
 impl<'a> JobModel<'a> {
@@ -111,7 +115,7 @@ impl<'a> JobModel<'a> {
         match call {
             _ if self.is_stale_save(call) => Some(STALE_SAVES),
             ResumeCall::Step(..) | ResumeCall::Checkpoint(..) if is_ok => Some(SAVES),
-            ResumeCall::Signal(..) if is_ok => Some(SIGNALS),
+            ResumeCall::Send(..) if is_ok => Some(MESSAGES),
             ResumeCall::ReadState if is_ok && self.has_waited => Some(WAKES),
             ResumeCall::ReadSaved if is_ok && !self.known.is_empty() => Some(READS),
             _ => None,
@@ -128,8 +132,8 @@ impl<'a> JobModel<'a> {
             ResumeCall::Checkpoint(_, number, value) => {
                 _ = self.sent.insert((Key::Checkpoint(*number), *value));
             }
-            ResumeCall::Signal(name, value) => _ = self.sent.insert((Key::Signal(name), *value)),
-            ResumeCall::Wait(_, name) => _ = self.awaited.insert(Key::Signal(name)),
+            ResumeCall::Send(topic, value) => _ = self.sent.insert((Key::Message(topic), *value)),
+            ResumeCall::Receive(_, topic) => _ = self.awaited.insert(Key::Message(topic)),
             ResumeCall::ReadSaved | ResumeCall::ReadState => {}
         }
     }
@@ -145,16 +149,16 @@ impl<'a> JobModel<'a> {
             ResumeCall::Checkpoint(_, number, value) => {
                 self.observe(Key::Checkpoint(*number), &Value::from(*value))
             }
-            ResumeCall::Signal(name, value) => {
-                self.observe(Key::Signal(name), &Value::from(*value))
+            ResumeCall::Send(topic, value) => {
+                self.observe(Key::Message(topic), &Value::from(*value))
             }
-            ResumeCall::Wait(_, name) if response["status"] == "signalled" => {
-                value.map_or(Ok(()), |it| self.observe(Key::Signal(name), it))
+            ResumeCall::Receive(_, topic) if response["status"] == "signalled" => {
+                value.map_or(Ok(()), |message| self.observe_received(topic, message))
             }
-            ResumeCall::Wait(_, name) if self.known.contains_key(&Key::Signal(name)) => {
-                Err(format!("a wait missed the signal {name}"))
+            ResumeCall::Receive(_, topic) if self.known.contains_key(&Key::Message(topic)) => {
+                Err(format!("a receive missed the message {topic}"))
             }
-            ResumeCall::Wait(token, _) => {
+            ResumeCall::Receive(token, _) => {
                 self.least_token = self.least_token.max(token.saturating_add(1));
                 self.has_waited = true;
                 Ok(())
@@ -164,7 +168,7 @@ impl<'a> JobModel<'a> {
                 if response["state"] == "scheduled"
                     && self.awaited.iter().all(|key| self.known.contains_key(key)) =>
             {
-                Err("its signal didn't wake it".to_owned())
+                Err("its message didn't wake it".to_owned())
             }
             ResumeCall::Grant(_) | ResumeCall::ReadState => Ok(()),
         }
@@ -173,19 +177,49 @@ impl<'a> JobModel<'a> {
     fn on_read(&mut self, saved: &'a Value) -> Result<(), String> {
         let entries = |field: &str| saved[field].as_object().into_iter().flatten();
         let number = saved["number"].as_u64().unwrap_or(0);
-        let signals = entries("waits").filter(|(_, wait)| wait["status"] == "signalled");
-        let read: BTreeMap<_, _> = entries("steps")
+        let values: BTreeMap<_, _> = entries("steps")
             .map(|(name, value)| (Key::Step(name), value))
-            .chain(signals.map(|(name, wait)| (Key::Signal(name), &wait["value"])))
             .chain((number > 0).then(|| (Key::Checkpoint(number), &saved["checkpoint"])))
             .collect();
+        let mut present: BTreeSet<_> = values.keys().copied().collect();
+
+        for message in saved["unread_messages"].as_array().into_iter().flatten() {
+            let topic = message["topic"].as_str().unwrap_or_default();
+            if !present.insert(Key::Message(topic)) || self.received.contains(topic) {
+                return Err(format!("the message {topic} is duplicated, or unread again"));
+            }
+            self.observe_unread(topic, &message["bytes"])?;
+        }
+        for (topic, wait) in entries("waits").filter(|(_, wait)| wait["status"] == "signalled") {
+            present.insert(Key::Message(topic));
+            self.observe_received(topic, &wait["value"])?;
+        }
+
         for key in self.known.keys() {
             let is_replaced = matches!(key, Key::Checkpoint(earlier) if *earlier < number);
-            if !is_replaced && !read.contains_key(key) {
+            if !is_replaced && !present.contains(key) {
                 return Err(format!("{key:?} is lost"));
             }
         }
-        read.into_iter().try_for_each(|(key, value)| self.observe(key, value))
+        values.into_iter().try_for_each(|(key, value)| self.observe(key, value))
+    }
+
+    /// The API shows only the size of an unread message.
+    fn observe_unread(&mut self, topic: &'a str, bytes: &Value) -> Result<(), String> {
+        let key = Key::Message(topic);
+        let mut sent = self.sent.range((key, 0)..=(key, u64::MAX)).map(|(_, value)| *value);
+        let Some(value) = sent.find(|value| *bytes == value.to_string().len()) else {
+            return Err(format!("{key:?} has {bytes} bytes, which nobody sent"));
+        };
+        self.observe(key, &Value::from(value))
+    }
+
+    fn observe_received(&mut self, topic: &'a str, message: &Value) -> Result<(), String> {
+        if message["topic"] != topic {
+            return Err(format!("the receive of {topic} got {message}"));
+        }
+        self.received.insert(topic);
+        self.observe(Key::Message(topic), &message["value"])
     }
 
     fn observe(&mut self, key: Key<'a>, value: &Value) -> Result<(), String> {

@@ -1,10 +1,12 @@
 //! The calls of a job that resumes (S32). Each attempt saves, and tries to overwrite what is saved.
 //!
-//! The first attempt waits, and then gets its signal. The second gets its signal before the wait, and lets its lease expire.
-//! The third waits for ever, so that the values can still be read at the end of a run.
+//! The first attempt waits, and then gets its message. The second gets its message before the receive, and lets its lease expire.
+//! The third waits for ever, so that the values can still be read at the end of a run. Each also receives the earlier messages.
+
+use std::collections::BTreeSet;
 
 use crate::watch::{
-    ResumeCall::{self, Checkpoint, Grant, ReadSaved, ReadState, Signal, Step, Wait},
+    ResumeCall::{self, Checkpoint, Grant, ReadSaved, ReadState, Receive, Send, Step},
     ResumingJobRecord,
 };
 
@@ -25,6 +27,9 @@ impl ResumingJobRecord {
                 Step(token, "n0".to_owned(), value + 1),
             ]);
         }
+        // Only a receive shows the value of a message.
+        calls.extend(self.sent_topics().into_iter().map(|topic| Receive(token, topic.clone())));
+
         // Its repeat stands for a call that was delayed in a hung follower.
         let delayed = Checkpoint(token, number + 1, value + 2);
         calls.extend([
@@ -33,12 +38,14 @@ impl ResumingJobRecord {
             Checkpoint(token, number + 2, value + 4),
             delayed,
         ]);
-        let (wait, signal) = (Wait(token, name.clone()), Signal(name, value + 5));
+
+        let (receive, send) = (Receive(token, name.clone()), Send(name, value + 5));
         match former.len() {
-            0 => calls.extend([wait, Step(token, "late".to_owned(), value), signal, ReadState]),
-            1 => calls.extend([signal, wait]),
+            0 => calls.extend([receive, Step(token, "late".to_owned(), value), send, ReadState]),
+            // The key must keep the repeat out of the mailbox.
+            1 => calls.extend([send.clone(), receive, send]),
             // On a slow machine, a run may have hardly any other attempts.
-            _ => calls.extend([Signal("unawaited".to_owned(), 0), wait]),
+            _ => calls.extend([Send("unawaited".to_owned(), 0), receive]),
         }
         calls.push(ReadSaved);
         calls
@@ -47,6 +54,14 @@ impl ResumingJobRecord {
     /// Whether the job has had each kind of attempt.
     pub fn has_had_all_attempts(&self) -> bool {
         self.tokens().count() >= 3
+    }
+
+    /// The topics of the acknowledged messages.
+    fn sent_topics(&self) -> BTreeSet<&String> {
+        let acknowledged = self.calls.iter().filter(|(_, response)| response.is_some());
+        acknowledged
+            .filter_map(|(call, _)| if let Send(topic, _) = call { Some(topic) } else { None })
+            .collect()
     }
 
     fn tokens(&self) -> impl Iterator<Item = u64> {

@@ -259,13 +259,14 @@ impl FillingClient<'_> {
         Ok(reply)
     }
 
-    /// Gives a job a step, a signal, a message and a restart's state of this length. Returns whether the step was accepted.
+    /// Gives a job two steps, a message and a restart's state of this length. Returns whether the first step was accepted.
     fn save(&mut self, job: &LeasedJob, len: usize) -> Result<bool, RunError> {
         let (name, value) = (self.fresh(), StampedText::of(len, &mut self.random).json());
         let step = job.with(json!({"step": name, "value": value}));
         let is_done = self.post("save", "/work/save", &step)?.is_done();
+        let second_step = json!({"step": self.fresh(), "value": value});
         for (kind, body) in [
-            ("signal", json!({"work_id": job.id, "name": name, "value": value})),
+            ("proceed", job.with(json!({"caught_up": true, "save": second_step}))),
             ("send", json!({"work_id": job.id, "topic": name, "key": name, "value": value})),
             ("restart", job.with(json!({"value": value}))),
         ] {
