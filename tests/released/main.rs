@@ -9,6 +9,7 @@
 //! ```
 //!
 //! `QUEUE` names its binary and `COMMIT` its commit, if they are not this build's own.
+//! A deliberate difference goes into the folder's `changed.txt`, and into `upgrade_steps.rs` if later calls depend on it.
 //! When you add a route, a verb or something that is stored, add a line to `scripts`: the next release is asked it.
 //! The cluster key, access tokens and AWS keys in `closed.*` were made for these tests, and protect nothing.
 
@@ -28,3 +29,5 @@ mod readings;
 mod record;
 mod release;
 mod transcript;
+mod upgrade_steps;
+mod workflows;

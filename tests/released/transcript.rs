@@ -26,6 +26,7 @@ use crate::{
     compare::{self, Varying},
     harness::{TIMEOUT, User, finish, signal, until},
     readings,
+    upgrade_steps::follow_ups,
 };
 
 const METHODS: [&str; 5] = ["GET", "HEAD", "POST", "PUT", "DELETE"];
@@ -106,7 +107,7 @@ pub(crate) fn ask<'line>(
 
 /// Asks the same again, and says what is answered differently.
 pub(crate) fn compare(user: &User, port: u16, steps: &[Step], varying: &Varying) -> Vec<String> {
-    let lines = steps.iter().map(|step| {
+    let lines = steps.iter().flat_map(|step| {
         let line = step.line.as_str();
         // The archive is written in the background. If the job never arrives, the comparison says so.
         if line.starts_with("GET /work/get/") && step.answer["archived"] == true {
@@ -114,10 +115,20 @@ pub(crate) fn compare(user: &User, port: u16, steps: &[Step], varying: &Varying)
                 Asked::new(user, port, line).answered(line).answer["archived"] == true
             });
         }
-        line
+        [line].into_iter().chain(follow_ups(line).iter().copied())
     });
-    let now = ask(user, port, lines, &mut Named::new());
-    steps.iter().zip(&now).flat_map(|(was, is)| was.differences(is, varying)).collect()
+    let mut now = ask(user, port, lines, &mut Named::new()).into_iter();
+
+    let mut found = Vec::new();
+    for was in steps {
+        found.extend(was.differences(&now.next().unwrap(), varying));
+        for follow_up in now.by_ref().take(follow_ups(&was.line).len()) {
+            if !matches!(follow_up.code, Some(0 | 200)) {
+                found.push(format!("{}: its follow-up fails\n    {follow_up:?}", was.line));
+            }
+        }
+    }
+    found
 }
 
 impl Asked {
