@@ -64,6 +64,7 @@ func (j *JobInfo) SetProgress(ctx context.Context, progress any) error {
 type grant struct {
 	JobInfo
 	Lost      bool
+	HasSaved  bool  `json:"has_saved"`
 	Lease     int64 `json:"lease_ms"`
 	LeaseLeft int64 `json:"lease_expires_in_ms"`
 	RunMax    int64 `json:"run_max_ms"`
@@ -90,7 +91,7 @@ type attemptKey struct{}
 
 func newAttempt(p *pool, g *grant) *attempt {
 	a := &attempt{pool: p, client: p.client, job: g.JobInfo}
-	a.job.attempt, a.workflow, a.logger = a, &run{attempt: a}, sync.OnceValue(a.newLogger)
+	a.job.attempt, a.workflow, a.logger = a, &run{attempt: a, hasSaved: g.HasSaved}, sync.OnceValue(a.newLogger)
 	if p.config.Logs {
 		a.output = &output{attempt: a}
 	}
@@ -157,7 +158,7 @@ func (a *attempt) run() {
 	switch handle := p.handlers[a.job.Type]; {
 	case p.claiming.Err() != nil || a.held.Err() != nil:
 		unstarted = fields{"reason": reasonStopping}
-	case handle == nil:
+	case handle.run == nil:
 		a.log().Warn("released the job, because this worker has no handler for it")
 		unstarted = fields{"reason": "the worker has no handler for it", "delay_ms": millis(releaseDelay)}
 	default:
@@ -172,7 +173,7 @@ func (a *attempt) handle(handle handler) (result any, err error) {
 		defer recoverInto(&err)
 		wasCalled = true
 		if err = a.refuseReferences(); err == nil {
-			result, err = handle(ctx, &job)
+			result, err = handle.run(ctx, &job)
 		}
 		return err
 	}

@@ -106,6 +106,9 @@ func gather[R any](ctx context.Context, name string, jobs []NewJob[R], hasDigest
 		}
 		digest = hex.EncodeToString(hash.Sum(nil)[:16])
 	}
+	if err := c.proceedToWait(); err != nil {
+		return nil, err
+	}
 	if earlier, exists := c.history.Load().Waits[name]; !earlier.Read {
 		if err := c.addChildren(specs, digest, exists); err != nil {
 			return nil, err
@@ -123,7 +126,7 @@ func gather[R any](ctx context.Context, name string, jobs []NewJob[R], hasDigest
 		Items  []childRow
 	}](data)
 	if err != nil {
-		return nil, c.abort(refusef("%s is the name of a signal: give the children another name", name))
+		return nil, c.abort(refusef("%s is the name of a sleep or a receive: give the children another name", name))
 	}
 	children := &value.Children
 	children.call, children.rows = c, value.Items
@@ -246,8 +249,8 @@ func (s *Children[R]) read(states string) iter.Seq2[childRow, error] {
 	return func(yield func(childRow, error) bool) {
 		c := s.call
 		if s.isMismatched {
-			yield(childRow{}, refusef("the jobs of %s differ from those of an earlier run. Restore the earlier code. Or, if "+
-				"all children may run again and nothing was refunded, compute them in a step, and then retry the job with --from %[1]s", c.name))
+			yield(childRow{}, refusef("the jobs of %s differ from those of an earlier run. Restore the earlier code. "+
+				"Jobs that vary between runs must be computed in a step", c.name))
 			return
 		}
 		query := url.Values{"name": {c.name}, "token": {fmt.Sprint(c.job.Token)}, "limit": {"1000"}}
@@ -267,7 +270,10 @@ func (s *Children[R]) read(states string) iter.Seq2[childRow, error] {
 				Items []childRow
 				Next  *int
 			}
-			if err := c.repeat(request{method: http.MethodGet, path: "/work/children/" + c.job.ID + "?" + query.Encode()}, &page); err != nil {
+			done := c.busy()
+			err := c.repeat(request{method: http.MethodGet, path: "/work/children/" + c.job.ID + "?" + query.Encode()}, &page)
+			done()
+			if err != nil {
 				yield(childRow{}, err)
 				return
 			}

@@ -158,9 +158,9 @@ func (c *Client) Cancel(ctx context.Context, id string) error {
 	return c.call(ctx, post("/work/cancel", fields{"work_id": id}), nil)
 }
 
-// Signal ends a job's [WaitFor] or [Sleep] of that name. It may arrive before the job waits.
-func (c *Client) Signal(ctx context.Context, id, name string, value any) error {
-	return c.call(ctx, post("/work/signal", fields{"work_id": id, "name": name, "value": value}), nil)
+// Wake ends a job's [Sleep] of that name early. The job must have reached the sleep.
+func (c *Client) Wake(ctx context.Context, id, name string) error {
+	return c.call(ctx, post("/work/wake", fields{"work_id": id, "name": name}), nil)
 }
 
 // Send appends a message to a job's mailbox, for [Receive]. The job ignores a message with one of its last 1,000

@@ -26,8 +26,8 @@ var (
 	ErrCancelled = errors.New("quorate: the job was cancelled")
 	// ErrShutdown means that the worker is stopping, and its drain timeout has passed.
 	ErrShutdown = errors.New("quorate: the worker is shutting down")
-	// ErrSuspended means that the job was released, and will run again from the top. Return it from the handler.
-	// If the handler ignores it, later steps return it too, and the handler's result is discarded.
+	// ErrSuspended means that the job was released or stopped, and will run again from the top. Return it from the
+	// handler. If the handler ignores it, later steps return it too, and the handler's result is discarded.
 	ErrSuspended = errors.New("quorate: the job is suspended")
 )
 

@@ -9,6 +9,7 @@ import (
 	"math"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -17,17 +18,24 @@ const settleTime = 10 * time.Millisecond
 
 var errNoJob = errors.New("quorate: this call needs the context of a running job")
 
-// A run is the state of a workflow during one call of its handler. It keeps three invariants:
+// A run is the state of a workflow during one call of its handler. It keeps four invariants:
 //
-//   - An outcome is saved, or the attempt is marked as unsaved, before the handler gets it.
+//   - A step or a wait begins, and the job ends, only if the server allows it.
+//   - An outcome is saved, or the attempt is marked as unsaved, before the handler gets it. A deferredValue is the exception.
 //   - The job is released only while no call is working.
 //   - Any error other than a saved outcome ends the run, because a replay wouldn't repeat it.
 type run struct {
 	*attempt
+	// hasSaved means that earlier runs may have made calls.
+	hasSaved bool
 
 	// turn is held for each request that changes the job, and guards the store. Lock it before mu.
 	turn sync.Mutex
 	store
+	// isCaughtUp means that the run has repeated all calls that the server requires.
+	isCaughtUp atomic.Bool
+	// proceeds has an element for each request to proceed that is under way outside the turn.
+	proceeds chan struct{}
 
 	mu sync.Mutex
 	// changed is closed at the next update.
@@ -41,6 +49,8 @@ type run struct {
 	retries  []*retry
 	heldBack int
 	openWait *call
+	// heldCalls counts the working calls that the server holds until other goroutines have caught up.
+	heldCalls int
 	// delivered counts the outcomes so far, and alarms those that were errors or the ends of waits.
 	delivered, alarms int
 	hasCheckpoint     bool
@@ -99,6 +109,12 @@ func enter(ctx context.Context, what string) (*run, error) {
 	return r, r.check()
 }
 
+const callNameRule = "1 to 256 bytes of UTF-8, without control characters"
+
+func isCallName(name string) bool {
+	return name != "" && name == cut(name, 256) && keyPattern.MatchString(name)
+}
+
 // begin registers a call, which counts as working. Unless it returns an error, the caller must defer finish.
 func begin(ctx context.Context, kind, name string) (*call, error) {
 	r, err := enter(ctx, name)
@@ -110,8 +126,8 @@ func begin(ctx context.Context, kind, name string) (*call, error) {
 		switch {
 		case r.hasEnded:
 			err = ErrSuspended
-		case name == "" || len(name) > 256 || name != cut(name, 256) || !keyPattern.MatchString(name):
-			err = refusef("the name %q must have 1 to 256 bytes of UTF-8, without control characters", name)
+		case !isCallName(name):
+			err = refusef("the name %q must have %s", name, callNameRule)
 		case slices.ContainsFunc(r.calls, func(other *call) bool { return other.kind == kind && other.name == name }):
 			err = refusef("the name %s is used twice: in a loop, put a counter into it", name)
 		case r.hasCheckpoint:
@@ -156,6 +172,12 @@ func (c *call) finish() {
 func (c *call) idle() (resume func()) {
 	c.update(func() { c.working-- })
 	return func() { c.update(func() { c.working++ }) }
+}
+
+// busy prevents a release or a stop of the job until the returned function is called.
+func (r *run) busy() (done func()) {
+	r.update(func() { r.working++ })
+	return func() { r.update(func() { r.working, r.activeAt = r.working-1, time.Now() }) }
 }
 
 // update changes the state, and wakes the goroutines in until.
@@ -246,14 +268,17 @@ func (r *run) isDraining() bool {
 // end lets all steps finish and save. It returns the attempt's error: whatever has ended the run, or else the handler's.
 func (r *run) end(err error) error {
 	r.update(func() { r.hasEnded = true })
-	if !r.holds(func() bool { return r.isUsed }) {
+	// A deploy may have made the handler return before its first call.
+	if !r.holds(func() bool { return r.isUsed }) && (err != nil || !r.hasSaved) {
 		return err
 	}
 	r.await(nil, func() bool { return r.pending == 0 })
-	if r.holds(func() bool { return r.err == nil && (err == nil || r.restart != nil) }) {
-		r.warnOfUncalled()
-	}
 	_ = r.inTurn(func() error {
+		if r.holds(func() bool { return r.err == nil && (err == nil || r.restart != nil) }) {
+			if err := r.proceedToEnd(); err != nil {
+				return err
+			}
+		}
 		if r.holds(func() bool { return r.restart != nil }) {
 			return r.sendRestart()
 		}
@@ -270,35 +295,6 @@ func (r *run) end(err error) error {
 		return r.err
 	}
 	return err
-}
-
-// warnOfUncalled warns if the handler completes or restarts without having called all saved steps and children.
-func (r *run) warnOfUncalled() {
-	history, uncalled := r.history.Load(), map[[2]string]bool{}
-	if history == nil {
-		return
-	}
-	for _, name := range slices.Concat(slices.Collect(maps.Keys(history.Steps)), slices.Collect(maps.Keys(history.Errors))) {
-		uncalled[[2]string{"step", name}] = true
-	}
-	for name, wait := range history.Waits {
-		if wait.Children != nil {
-			uncalled[[2]string{"wait", name}] = true
-		}
-	}
-	r.update(func() {
-		for _, c := range r.calls {
-			delete(uncalled, [2]string{c.kind, c.name})
-		}
-	})
-	var names []string
-	for key := range uncalled {
-		names = append(names, key[1])
-	}
-	if slices.Sort(names); len(names) > 0 {
-		r.logger().Warn("the job ends without calling its saved steps: a deploy or a retry has changed its path, or it isn't deterministic",
-			"steps", names[:min(len(names), 10)])
-	}
 }
 
 // forgettable returns the failed steps and children that an operator's retry may run again, because the handler
@@ -318,7 +314,7 @@ func (r *run) forgettable(err error) (names []string) {
 	}
 	// An earlier run may have got further than this one, and handled the error.
 	known, furthest := slices.Clone(history.Order), 0
-	for name := range history.Errors {
+	for _, name := range slices.AppendSeq(slices.Clone(history.Started), maps.Keys(history.Errors)) {
 		known = append(known, [2]string{"step", name})
 	}
 	for name, wait := range history.Waits {

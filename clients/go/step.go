@@ -28,7 +28,8 @@ func StepAttempts(n int) StepOption { return func(c *stepConfig) { c.attempts = 
 
 // Step runs a function until it succeeds or has used its attempts, with the job's backoff between them. It saves the
 // outcome, and later runs of the job get that outcome without calling the function. The value is always decoded from
-// its JSON. If the worker dies before the save, the function runs again, so make it idempotent; see [StepKey].
+// its JSON. If the worker dies before the save, the function runs again, so make it idempotent; see [StepKey]. If the
+// step has only one attempt, the job fails instead.
 //
 // After the last attempt, Step returns a [*StepError]. Any other error means that the run has ended: return it.
 //
@@ -103,10 +104,10 @@ func (c *call) execute(
 			return nil, err
 		}
 	}
-	for {
+	for hasStarted := false; ; hasStarted = true {
 		if failed.Final || failed.Attempt >= attempts || failed.Attempt > 0 && c.holds(c.isOver) {
 			failed.Final, failed.RetryIn = true, nil
-			if err := c.save(fields{"step": c.name, "error": failed}); err != nil {
+			if err := c.saveError(failed); err != nil {
 				return nil, err
 			}
 			return nil, c.fail(&StepError{c.name, failed.Message})
@@ -114,15 +115,23 @@ func (c *call) execute(
 		if history.ReadOnly {
 			return nil, c.abort(fmt.Errorf("a job in a dead-letter queue can't save the step %s: move it back first", c.name))
 		}
-		if err := c.admit(); err != nil {
+		var err error
+		if hasStarted {
+			err = cmp.Or(c.admit(), c.inTurn(c.check))
+		} else {
+			err = c.proceedToStep(attempts)
+		}
+		if err != nil {
 			return nil, err
 		}
+
+		startedAt := time.Now()
 		data, err := c.invokeStep(ctx, timeout, run, encode)
 		if c.holds(func() bool { return c.isMisused || err != nil && c.err != nil && errors.Is(err, c.err) }) {
 			return nil, c.check()
 		}
 		if err == nil {
-			return data, c.save(fields{"step": c.name, "value": data})
+			return data, c.saveValue(data, attempts, time.Since(startedAt))
 		}
 		// An interrupted step has no outcome, and runs again.
 		if err := c.interruption(); err != nil {
@@ -248,25 +257,26 @@ func (c *call) backOff(due retry) error {
 	return nil
 }
 
-// admit returns when the step may start, because no release is under way. At a shutdown, it releases the job instead.
-func (c *call) admit() error {
-	if c.isDraining() {
-		c.update(func() { c.heldBack++ })
-		resume, deadline := c.idle(), time.Now().Add(holdBackTimeout)
-		var err error
-		for hasUnsaved := false; err == nil && !hasUnsaved && time.Now().Before(deadline) && !c.holds(c.isOver); {
-			c.until(time.Until(deadline), c.isIdle)
-			err = c.inTurn(func() error {
-				mayRelease, err := c.mayRelease()
-				if hasUnsaved = c.hasUnsaved(); !mayRelease {
-					return err
-				}
-				return c.release()
-			})
-		}
-		resume()
-		c.update(func() { c.heldBack-- })
-		return cmp.Or(err, c.inTurn(c.check))
+// admit releases the job at a shutdown, so that the step starts on another worker. Another release may be under way when
+// it returns, so take the turn before the step starts.
+func (c *call) admit() (err error) {
+	if !c.isDraining() {
+		return nil
 	}
-	return c.inTurn(c.check)
+	c.update(func() { c.heldBack++ })
+	defer c.update(func() { c.heldBack-- })
+	defer c.idle()()
+
+	deadline := time.Now().Add(holdBackTimeout)
+	for hasUnsaved := false; err == nil && !hasUnsaved && time.Now().Before(deadline) && !c.holds(c.isOver); {
+		c.until(time.Until(deadline), c.isIdle)
+		err = c.inTurn(func() error {
+			mayRelease, err := c.mayRelease()
+			if hasUnsaved = c.hasUnsaved(); !mayRelease {
+				return err
+			}
+			return c.release()
+		})
+	}
+	return err
 }

@@ -18,6 +18,9 @@ type store struct {
 	// isMarked means that the job fails if this attempt is lost, instead of taking another branch.
 	isMarked bool
 	retryAt  time.Time
+	// deferred is nil unless a value waits for the next request, or else for its timer.
+	deferred      *deferredValue
+	deferredTimer *time.Timer
 	// The last checkpoint, and the number of the last one that was saved.
 	checkpoint       json.RawMessage
 	checkpointNumber int64
@@ -28,6 +31,7 @@ type history struct {
 	Steps        map[string]json.RawMessage
 	Errors       map[string]savedError
 	Waits        map[string]waitState
+	Started      []string
 	Order        [][2]string
 	Checkpoint   json.RawMessage
 	Number       int64
@@ -37,6 +41,8 @@ type history struct {
 	Postpone     *int64 `json:"postpone_ms"`
 	readAt       time.Time
 }
+
+func (h *history) hasCalls() bool { return len(h.Steps)+len(h.Errors)+len(h.Waits)+len(h.Started) > 0 }
 
 type savedError struct {
 	Type    string `json:"type"`
@@ -73,18 +79,24 @@ func (r *run) load() error {
 		if r.history.Load() != nil {
 			return nil
 		}
-		var h history
-		path := fmt.Sprintf("/work/saved/%s?token=%d&workflow=true", r.job.ID, r.job.Token)
-		if err := r.repeat(request{method: http.MethodGet, path: path}, &h); err != nil {
+		h, err := r.readHistory()
+		if err != nil {
 			return err
 		}
 		if h.Postpone != nil {
 			return r.sendRelease(fields{"reason": "the cluster has no space for its children yet", "delay_ms": h.Postpone, "unstarted": true})
 		}
 		h.readAt, r.checkpoint, r.checkpointNumber = time.Now(), h.Checkpoint, h.Number
-		r.history.Store(&h)
+		r.proceeds = make(chan struct{}, concurrentProceedsMax)
+		r.history.Store(h)
 		return nil
 	})
+}
+
+func (r *run) readHistory() (*history, error) {
+	var h history
+	path := fmt.Sprintf("/work/saved/%s?token=%d&workflow=true&messages=true", r.job.ID, r.job.Token)
+	return &h, r.repeat(request{method: http.MethodGet, path: path}, &h)
 }
 
 // repeat sends a request until a server accepts or rejects it, for as long as the job is held.
@@ -140,6 +152,11 @@ func (r *run) releasing(send func() (hasReleased bool, err error)) error {
 	if err != nil || !hasReleased {
 		return err
 	}
+	return r.suspend()
+}
+
+// suspend ends the attempt without a report, because the server has ended it.
+func (r *run) suspend() error {
 	r.lose(ErrSuspended)
 	r.pool.leases.drop(r.job.Token)
 	return ErrSuspended
@@ -151,17 +168,24 @@ func (r *run) sendRelease(body fields) error {
 
 func (r *run) hasUnsaved() bool { return r.isMarked || len(r.unsaved) > 0 }
 
-// save stores a step's outcome, or keeps it in a shortage.
-func (r *run) save(body fields) error {
-	body["workflow"] = true
-	return r.inTurn(func() error {
-		r.unsaved = append(r.unsaved, r.post("save", body))
-		return r.flush(false)
+// saveError stores a step's final error, or keeps it in a shortage.
+func (c *call) saveError(failed savedError) error {
+	return c.inTurn(func() error {
+		c.enqueue(fields{"step": c.name, "error": failed})
+		return c.flush(false)
 	})
+}
+
+// enqueue appends a step's outcome to those that flush sends.
+func (r *run) enqueue(body fields) {
+	r.enqueueDeferred()
+	body["workflow"] = true
+	r.unsaved = append(r.unsaved, r.post("save", body))
 }
 
 // flush sends the unsaved outcomes. After a rejection, only an urgent flush tries again at once.
 func (r *run) flush(isUrgent bool) error {
+	r.enqueueDeferred()
 	for len(r.unsaved) > 0 && (isUrgent || !time.Now().Before(r.retryAt)) {
 		isSaved, err := r.write(r.unsaved[0], nil)
 		if err != nil {

@@ -18,7 +18,8 @@ const pollIntervalMin, pollIntervalMax = 20 * time.Millisecond, time.Second
 var errMixed = refusef("a job can't have both checkpoints and steps or waits: use a step, or Restart")
 
 // Sleep suspends the job for d, without occupying a worker. It returns [ErrSuspended], and nil in the run after the
-// sleep. The first run that gets here fixes the end. Like all waits, it ignores the deadline and cancellation of ctx.
+// sleep. The first run that gets here fixes the end, and [Client.Wake] ends it early. Like all waits, it ignores the
+// deadline and cancellation of ctx.
 func Sleep(ctx context.Context, name string, d time.Duration) error {
 	_, err := waitFor[json.RawMessage](ctx, name, d, fields{"sleep": true})
 	if _, isTimeout := err.(*timeoutError); isTimeout {
@@ -27,19 +28,14 @@ func Sleep(ctx context.Context, name string, d time.Duration) error {
 	return err
 }
 
-// WaitFor suspends the job until [Client.Signal] sends the signal name, and returns its value. After the timeout, it
-// returns [ErrWaitTimedOut]. For a value of another type, it returns a [*StepError].
-func WaitFor[T any](ctx context.Context, name string, timeout time.Duration) (T, error) {
-	return waitFor[T](ctx, name, timeout, fields{})
-}
-
 // Message is a message from [Client.Send].
 type Message[T any] struct {
 	Topic string
 	Value T
 }
 
-// Receive is like [WaitFor], for the oldest message of up to 16 topics. Use it for events that recur.
+// Receive suspends the job until it has a message of one of up to 16 topics, and returns the oldest. After the timeout,
+// it returns [ErrWaitTimedOut]. For a value of another type, it returns a [*StepError].
 func Receive[T any](ctx context.Context, name string, timeout time.Duration, topics ...string) (Message[T], error) {
 	return waitFor[Message[T]](ctx, name, timeout, fields{"topics": append([]string{}, topics...)})
 }
@@ -61,6 +57,9 @@ func waitFor[T any](ctx context.Context, name string, timeout time.Duration, bod
 		return value, err
 	}
 	defer c.finish()
+	if err := c.proceedToWait(); err != nil {
+		return value, err
+	}
 	data, err := c.wait(deadlineAfter(timeout), body)
 	if err != nil {
 		return value, err
@@ -124,7 +123,7 @@ func (c *call) ask(deadline time.Time, body fields, state *waitState) error {
 	keeping, releasing := maps.Clone(body), maps.Clone(body)
 	keeping["keep_lease"] = true
 	c.mu.Lock()
-	// A wait would delay a step that a shutdown holds back, and a signal could cut a snooze short.
+	// A wait would delay a step that a shutdown holds back, and a message could cut a snooze short.
 	next, needsRelease := c.nextRetry(), c.heldBack > 0 || c.lastSnooze() != nil
 	c.mu.Unlock()
 	isAccepted := false
@@ -175,6 +174,9 @@ func Restart[T any](ctx context.Context, state T) error {
 }
 
 func (r *run) sendRestart() error {
+	if err := r.flush(false); err != nil {
+		return err
+	}
 	for r.check() == nil {
 		if err := r.releasing(func() (bool, error) { return r.write(r.post("restart", fields{"value": r.restart}), nil) }); err != nil {
 			return err

@@ -50,8 +50,23 @@ type Worker struct {
 	queues   []string
 }
 
-// A handler decodes a job's arguments and runs the user's function.
-type handler func(ctx context.Context, job *JobInfo) (any, error)
+// A handler runs the jobs of one task.
+type handler struct {
+	// run decodes a job's arguments and calls the user's function.
+	run     func(ctx context.Context, job *JobInfo) (any, error)
+	changed []string
+}
+
+// HandleOption configures a task's handler.
+type HandleOption func(*handler)
+
+const changedMax = 100
+
+// Changed names up to 100 steps, waits and sets of children that a deploy has added, removed or renamed. A job that
+// began with the earlier code may then skip or make these calls, instead of stopping. A final * matches any ending.
+func Changed(names ...string) HandleOption {
+	return func(h *handler) { h.changed = append(h.changed, names...) }
+}
 
 // Job is what a handler gets.
 type Job[A any] struct {
@@ -69,27 +84,36 @@ func NewWorker(client *Client, config WorkerConfig) *Worker {
 //
 // The function's context ends when it must stop; [context.Cause] says why. An error or a panic fails the attempt, as
 // do arguments of another type. A result over 256 KiB of JSON fails the job.
-func (t Task[A, R]) Handle(w *Worker, handle func(ctx context.Context, job *Job[A]) (R, error)) {
+func (t Task[A, R]) Handle(w *Worker, handle func(ctx context.Context, job *Job[A]) (R, error), options ...HandleOption) {
 	spec := t.spec(nil)
 	spec.fitTraceTags(0)
 	if err := spec.validate(); err != nil {
 		panic(err)
 	}
+	var h handler
+	for _, option := range options {
+		option(&h)
+	}
+	if len(h.changed) > changedMax || slices.ContainsFunc(h.changed, func(name string) bool { return !isCallName(name) }) {
+		panic(fmt.Sprintf("quorate: Changed takes at most %d names, each of %s", changedMax, callNameRule))
+	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.handlers[t.name] != nil {
+	if _, exists := w.handlers[t.name]; exists {
 		panic(fmt.Sprintf("quorate: the task %q already has a handler", t.name))
 	}
 	if !slices.Contains(w.queues, spec.Queue) {
 		w.queues = append(w.queues, spec.Queue)
 	}
-	w.handlers[t.name] = func(ctx context.Context, job *JobInfo) (any, error) {
+	h.run = func(ctx context.Context, job *JobInfo) (any, error) {
 		args, err := decode[A](job.Payload)
 		if err != nil {
 			return nil, fmt.Errorf("invalid arguments: %w", err)
 		}
 		return handle(ctx, &Job[A]{job, args})
 	}
+	w.handlers[t.name] = h
 }
 
 // Run works until ctx ends, and then shuts down gracefully: it stops claiming, and lets running handlers finish.

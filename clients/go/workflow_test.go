@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -62,14 +63,14 @@ func TestSwallowedSuspensionCompletesNothing(t *testing.T) {
 	ctx, client := setUp(t)
 	var steps effects
 	task := work(t, client, quorate.WorkerConfig{}, func(ctx context.Context, _ *quorate.Job[any]) (int, error) {
-		value, _ := quorate.WaitFor[int](ctx, "go", quorate.Forever)
-		_ = steps.step(ctx, fmt.Sprint("got ", value))
+		message, _ := quorate.Receive[int](ctx, "go", quorate.Forever, "go")
+		_ = steps.step(ctx, fmt.Sprint("got ", message.Value))
 		steps.add("run")
-		return value, nil
+		return message.Value, nil
 	})
 	added := must(task.Add(ctx, client, nil))
 	eventually(t, "the handler has returned", func() bool { return steps.count("run") == 1 })
-	must(0, client.Signal(ctx, added.ID, "go", 7))
+	must(0, client.Send(ctx, added.ID, "go", 7, ""))
 	equal(t, must(added.Result(ctx)), 7)
 	equal(t, steps.count("got 0"), 0)
 }
@@ -141,13 +142,17 @@ func TestEachAttemptOfAStepGetsTheTimeout(t *testing.T) {
 
 func TestJobTimeoutIsNoStepError(t *testing.T) {
 	ctx, client := setUp(t)
+	var hasFailed atomic.Bool
 	task := work(t, client, quorate.WorkerConfig{}, func(ctx context.Context, job *quorate.Job[any]) (int, error) {
 		return quorate.Step(ctx, "slow at first", func(ctx context.Context) (int, error) {
 			if job.Attempt == 1 {
 				<-ctx.Done()
 			}
+			if job.Attempt == 2 && !hasFailed.Swap(true) {
+				return 0, errors.New("this uses the step's first attempt")
+			}
 			return job.Attempt, ctx.Err()
-		}, quorate.StepAttempts(1))
+		}, quorate.StepAttempts(2))
 	})
 	equal(t, must(must(task.Add(ctx, client, nil, quorate.Timeout(2*time.Second))).Result(ctx)), 2)
 }
@@ -200,15 +205,15 @@ func TestRunNeedsNoServer(t *testing.T) {
 		_ = quorate.Exec(ctx, "flaky", func(context.Context) error { steps.add("flaky"); return quorate.RetryAfter(busy, time.Hour) })
 		_ = quorate.Sleep(ctx, "embargo", 24*time.Hour)
 		message, _ := quorate.Receive[int](ctx, "next", time.Hour, "count")
-		name, err := quorate.WaitFor[string](ctx, "name", time.Hour)
+		name, err := quorate.Receive[string](ctx, "name", time.Hour, "name")
 		if err != nil {
 			return "", err
 		}
 		parcel, err := quorate.Call(ctx, "ship", Ship.Job(job.Args))
-		return fmt.Sprintf("%d %s %s", message.Value, parcel, name), err
+		return fmt.Sprintf("%d %s %s", message.Value, parcel, name.Value), err
 	}
 	child := quoratetest.Child(Ship, func(order Order) (string, error) { return order.Item, nil })
-	result, err := quoratetest.Run(t, handle, Order{"pianos"}, child, quoratetest.Message("count", 2), quoratetest.Signal("name", "for Ann"))
+	result, err := quoratetest.Run(t, handle, Order{"pianos"}, child, quoratetest.Message("count", 2), quoratetest.Message("name", "for Ann"))
 	equal(t, fmt.Sprintln(result, err, steps.count("flaky"), steps.count("run")), "2 pianos for Ann <nil> 3 6\n")
 
 	_, err = quoratetest.Run(t, handle, Order{})
@@ -239,22 +244,4 @@ func TestWorkflowLeavesADrainedWorkerAtItsNextStep(t *testing.T) {
 	start("second")
 	must(0, client.Do(ctx, http.MethodPost, "/workers/first/drain", map[string]any{}, nil))
 	equal(t, must(added.Result(ctx)), 1)
-}
-
-func TestSkippedSavedStepWarnsInTheJobsLog(t *testing.T) {
-	ctx, client := setUp(t)
-	var steps effects
-	task := work(t, client, quorate.WorkerConfig{Logs: true}, func(ctx context.Context, _ *quorate.Job[any]) (any, error) {
-		if steps.count("ship") == 0 {
-			_ = steps.step(ctx, "ship")
-		}
-		return nil, quorate.Sleep(ctx, "nap", 200*time.Millisecond)
-	})
-	added := must(task.Add(ctx, client, nil))
-	must(added.Result(ctx))
-	eventually(t, "the log has the warning", func() bool {
-		var logs any
-		must(0, client.Do(ctx, http.MethodGet, "/work/logs/"+added.ID, nil, &logs))
-		return strings.Contains(fmt.Sprint(logs), "steps=[ship]")
-	})
 }

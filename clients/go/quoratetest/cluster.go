@@ -25,12 +25,12 @@ type cluster struct {
 	stop     func()
 	ready    chan struct{}
 	payload  json.RawMessage
-	signals  map[string]json.RawMessage
 	mailbox  []message
 	children map[string]func(json.RawMessage) (any, error)
 
 	mu               sync.Mutex
 	runs, restarts   int
+	begun            map[[2]string]bool
 	steps, errors    object
 	waits            map[string]object
 	rows             map[string][]object
@@ -49,6 +49,9 @@ type call struct {
 	Error              json.RawMessage
 	Number, Total      int
 	Topics             []string
+	Called             [][2]string
+	CaughtUp           bool `json:"caught_up"`
+	Save               *call
 	Wait               int    `json:"wait_ms"`
 	Timeout            *int64 `json:"timeout_ms"`
 	KeepLease          bool   `json:"keep_lease"`
@@ -60,7 +63,7 @@ type call struct {
 }
 
 func newCluster(stop func()) *cluster {
-	c := &cluster{stop: stop, ready: make(chan struct{}, 1), signals: map[string]json.RawMessage{}}
+	c := &cluster{stop: stop, ready: make(chan struct{}, 1)}
 	c.children = map[string]func(json.RawMessage) (any, error){}
 	c.clear()
 	c.ready <- struct{}{}
@@ -68,6 +71,7 @@ func newCluster(stop func()) *cluster {
 }
 
 func (c *cluster) clear() {
+	c.begun = map[[2]string]bool{}
 	c.steps, c.errors, c.waits, c.rows = object{}, object{}, map[string]object{}, map[string][]object{}
 }
 
@@ -127,6 +131,8 @@ func (c *cluster) respond(verb string, body call) object {
 		} else {
 			c.steps[body.Step] = body.Value
 		}
+	case "proceed":
+		return c.proceed(body)
 	case "children":
 		return c.addChildren(body)
 	case "wait":
@@ -158,7 +164,34 @@ func (c *cluster) giveUp(format string, args ...any) object {
 	return object{"status": "waiting"}
 }
 
+// proceed allows a new call only if the run has repeated all steps, sets of children and receives that took a message.
+func (c *cluster) proceed(body call) object {
+	if body.Save != nil {
+		c.steps[body.Save.Step] = body.Save.Value
+	}
+	var missed []string
+	for key := range c.begun {
+		if !body.CaughtUp && !slices.Contains(body.Called, key) {
+			missed = append(missed, key[1])
+		}
+	}
+
+	step := [2]string{"step", body.Step}
+	switch {
+	case len(missed) == 0 || c.begun[step]:
+		if body.Step != "" {
+			c.begun[step] = true
+		}
+		return object{"status": "allowed", "caught_up": len(missed) == 0}
+	case body.KeepLease:
+		return object{"status": "held"}
+	}
+	c.giveUp("the job has left its path: an earlier run called %s, and this run hasn't", slices.Min(missed))
+	return object{"status": "stopped"}
+}
+
 func (c *cluster) addChildren(body call) object {
+	c.begun[[2]string{"wait", body.Name}] = true
 	rows := c.rows[body.Name]
 	for _, item := range body.Items {
 		row := object{"index": len(rows), "work_id": fmt.Sprint(body.Name, "-", len(rows)), "state": "completed"}
@@ -190,14 +223,12 @@ func (c *cluster) wait(body call) object {
 		failed := len(slices.DeleteFunc(slices.Clone(rows), func(row object) bool { return row["state"] != "failed" }))
 		state["value"] = object{"total": len(rows), "completed": len(rows) - failed, "failed": failed, "items": append([]object{}, rows...)}
 	case oldest >= 0:
+		c.begun[[2]string{"wait", body.Name}] = true
 		state["value"], c.mailbox = c.mailbox[oldest], slices.Delete(slices.Clone(c.mailbox), oldest, oldest+1)
-	case body.Topics == nil && c.signals[body.Name] != nil:
-		state["value"] = c.signals[body.Name]
-		delete(c.signals, body.Name)
 	case body.Timeout != nil:
 		state["status"] = "timed_out"
 	default:
-		return c.giveUp("the job would wait for %s for ever: pass Signal or Message", body.Name)
+		return c.giveUp("the job would wait for %s for ever: pass Message", body.Name)
 	}
 	c.waits[body.Name] = state
 	return state

@@ -14,14 +14,6 @@ import (
 // Option prepares the job of [Run].
 type Option func(*cluster) error
 
-// Signal gives the job a signal, for [quorate.WaitFor].
-func Signal(name string, value any) Option {
-	return func(c *cluster) (err error) {
-		c.signals[name], err = json.Marshal(value)
-		return err
-	}
-}
-
 // Message puts a message into the job's mailbox, for [quorate.Receive].
 func Message(topic string, value any) Option {
 	return func(c *cluster) error {
@@ -54,8 +46,9 @@ func Job[A any](args A) *quorate.Job[A] {
 // Arguments and results pass through JSON.
 //
 // Sleeps, backoffs and timeouts take no time. The handler still runs again from the top after each wait, so a side
-// effect outside a step repeats, as it would in production. A wait without a signal or a timeout fails the test.
-// Run doesn't check the servers' limits and rules, such as those for child jobs; [Server] does.
+// effect outside a step repeats, as it would in production. A wait without a message or a timeout fails the test, and
+// so does a run that skips a step of an earlier run. Run doesn't check the servers' other rules and limits, such as
+// those for child jobs; [Server] does.
 func Run[A, R any](
 	t testing.TB, handle func(context.Context, *quorate.Job[A]) (R, error), args A, options ...Option,
 ) (result R, err error) {
