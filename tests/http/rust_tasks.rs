@@ -20,6 +20,8 @@ use tokio::{sync::Notify, time::timeout};
 
 use crate::support::{TIMEOUT, TestNode};
 
+mod paths;
+
 const PARENT: Task<(), Value> = Task::new("parent");
 const COUNT: Task<HashMap<String, u8>, usize> = Task::new("count").queue("children");
 /// Long enough to release the job.
@@ -46,8 +48,13 @@ impl Effects {
 
 pub(crate) async fn client_of(site: &TestNode) -> Client {
     site.until_ready().await;
+    site.until_upgraded().await;
+    client_at(&site.address.to_string())
+}
+
+fn client_at(address: &str) -> Client {
     Client::new(Options {
-        addresses: vec![format!("http://{}", site.address).parse().unwrap()],
+        addresses: vec![format!("http://{address}").parse().unwrap()],
         timeout: TIMEOUT,
         patience: Options::DEFAULT_PATIENCE,
         access_token: None,
@@ -350,27 +357,6 @@ async fn heartbeat_that_overtakes_a_completion_does_not_stop_the_function() {
         .run_tasks_until(tasks, async { timeout(TIMEOUT, follow_up.notified()).await.unwrap() })
         .await
         .unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn skipped_saved_step_warns_in_the_jobs_log() {
-    let (site, effects) = (TestNode::start().await, Effects::default());
-    let client = client_of(&site).await;
-    let tasks = Tasks::new().on(PARENT, move |(), job| {
-        let effects = effects.clone();
-        async move {
-            if effects.0.lock().unwrap().is_empty() {
-                effects.step(&job, "ship").await?;
-            }
-            job.sleep("nap", NAP).await?;
-            Ok(Value::Null)
-        }
-    });
-    let added = PARENT.add(&client, &()).await.unwrap();
-    let worker = Worker::new(&client, ClaimRequest::new("w".parse().unwrap()));
-    worker.run_tasks_until(tasks, async { drop(added.result(TIMEOUT).await) }).await.unwrap();
-    let logs = site.get(&format!("/work/logs/{}", added.work_id)).await.json().to_string();
-    assert!(logs.contains("without calling its saved steps ship"), "{logs}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -14,6 +14,7 @@ use std::{
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::{
+    runtime::Handle,
     signal,
     sync::{Mutex, watch},
     time::{sleep, timeout},
@@ -23,7 +24,7 @@ use crate::{
     Client, ClientError, Coalescing,
     calls::milliseconds,
     leases::{Lease, Leases, Lost},
-    queue::QueueName,
+    queue::{QueueName, StepName},
     wire::{
         AccessToken, AddRequest, ClaimRequest, Code, CompleteRequest, Done, FailRequest,
         GrantedWork, ReleaseRequest, Work,
@@ -64,6 +65,7 @@ pub struct Worker {
     drain: Duration,
     /// The position of the queue that the next claim names first, if the queues take turns.
     rotation: Option<Arc<AtomicUsize>>,
+    changed: Vec<StepName>,
 }
 
 impl Worker {
@@ -72,7 +74,14 @@ impl Worker {
         let wait_ms = claim.wait_ms.or(Some(CLAIM_WAITS_MS));
         let claim = ClaimRequest { wait_ms, ..claim };
         let client = Coalescing::new(client.clone());
-        Self { client, claim, concurrency: 1, drain: Duration::MAX, rotation: None }
+        Self {
+            client,
+            claim,
+            concurrency: 1,
+            drain: Duration::MAX,
+            rotation: None,
+            changed: Vec::new(),
+        }
     }
 
     /// Sets how many jobs may run at once; at least one.
@@ -86,6 +95,17 @@ impl Worker {
     #[must_use]
     pub fn drain(self, timeout: Duration) -> Self {
         Self { drain: timeout, ..self }
+    }
+
+    /// Names up to 100 steps, waits and sets of children that a deploy has added, removed or renamed. A job that began with the
+    /// earlier code may then skip or make these calls, instead of stopping. A final `*` matches any ending. For one task of
+    /// several, use [`Tasks::changed`].
+    ///
+    /// # Panics
+    /// If a name is invalid, or there are too many.
+    #[must_use]
+    pub fn changed(self, names: &[&str]) -> Self {
+        Self { changed: workflow::parse_changed(names), ..self }
     }
 
     /// Works until the process gets a signal (SIGTERM, Ctrl-C), and finishes the running jobs. A second signal ends the
@@ -216,10 +236,21 @@ pub struct Claimed {
     claimed: Arc<ClaimedJobInner>,
 }
 
+/// What the jobs of a running worker share.
+struct SharedByJobs {
+    /// The runtime of the worker's own thread, and the client whose connections it drives.
+    thread: Handle,
+    own_client: Client,
+    changed: Vec<StepName>,
+}
+
 struct ClaimedJobInner {
     work: GrantedWork,
     lease: Lease,
     client: Coalescing,
+    worker: Arc<SharedByJobs>,
+    /// The changed steps of the job's task, which replace those of the worker.
+    task_changed: OnceLock<Arc<[StepName]>>,
     /// Whether the function has been called, or never will be.
     is_decided: AtomicBool,
     is_settled: AtomicBool,
@@ -229,6 +260,8 @@ struct ClaimedJobInner {
     is_in_wait: AtomicBool,
     /// Whether the function has saved a step or a checkpoint.
     has_saved: AtomicBool,
+    /// Whether the function has read or changed what the job has saved.
+    has_made_calls: AtomicBool,
     /// Whether the worker is shutting down.
     is_ending: watch::Receiver<bool>,
     /// Exists once the function has called a step or a wait.
@@ -252,26 +285,34 @@ impl fmt::Debug for Claimed {
 impl Claimed {
     fn new(
         client: Coalescing,
+        worker: Arc<SharedByJobs>,
         leases: &Leases,
         work: GrantedWork,
         is_ending: watch::Receiver<bool>,
     ) -> Self {
         let lease = leases.hold_running(&work);
-        let (is_decided, is_settled, is_in_wait, has_saved) = Default::default();
+        let (is_decided, is_settled, is_in_wait, has_saved, has_made_calls) = Default::default();
         Self {
             claimed: Arc::new(ClaimedJobInner {
                 work,
                 lease,
                 client,
+                worker,
+                task_changed: OnceLock::new(),
                 is_decided,
                 is_settled,
                 is_completed: Mutex::default(),
                 is_in_wait,
                 has_saved,
+                has_made_calls,
                 is_ending,
                 run: OnceLock::new(),
             }),
         }
+    }
+
+    fn changed(&self) -> &[StepName] {
+        self.claimed.task_changed.get().map_or(&self.claimed.worker.changed, |names| names)
     }
 
     /// Returns `true` once: either to the task that calls the function, or to the task that releases the job. So a
@@ -322,7 +363,7 @@ impl Claimed {
     /// or added twice. The function's return value is then ignored.
     ///
     /// # Errors
-    /// The errors of [`Client::complete`], and an error if the result can't be written as JSON.
+    /// The errors of [`Client::complete`], and an error if the result can't be written as JSON, or the workflow is stopped.
     pub async fn complete(
         &self,
         result: &(impl Serialize + Sync),
@@ -330,6 +371,10 @@ impl Claimed {
     ) -> Result<(), Failure> {
         let result = to_raw_value(result)?;
         let request = CompleteRequest { then, ..self.completion(Some(result)) };
+        if self.may_be_workflow() {
+            self.proceed_to_end().await?;
+        }
+
         let mut is_completed = self.claimed.is_completed.lock().await;
         self.claimed.client.complete(request).await?;
         *is_completed = true;

@@ -3,7 +3,10 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::Claimed;
-use crate::{ClientError, queue::Token};
+use crate::{
+    ClientError,
+    queue::{JobId, Token},
+};
 
 tokio::task_local! {
     /// The job whose function this task runs.
@@ -23,6 +26,12 @@ pub(crate) enum ResumeEvent<'a> {
     Failed(&'a ClientError),
 }
 
+/// Notes that this task has read what a job has saved, if it runs the function of that job.
+pub(crate) fn note_read(work_id: &JobId) {
+    _ = CURRENT_JOB
+        .try_with(|job| job.claimed.has_made_calls.fetch_or(job.work_id == *work_id, Relaxed));
+}
+
 /// Notes an event, if this task runs the function of the job with this token.
 pub(crate) fn note(token: Token, event: ResumeEvent<'_>) {
     let Some(job) = CURRENT_JOB.try_with(Claimed::clone).ok().filter(|job| job.token == token)
@@ -30,6 +39,7 @@ pub(crate) fn note(token: Token, event: ResumeEvent<'_>) {
         return;
     };
     let state = &job.claimed;
+    state.has_made_calls.store(true, Relaxed);
     match event {
         ResumeEvent::Saved => state.has_saved.store(true, Relaxed),
         ResumeEvent::WaitSent => state.is_in_wait.store(true, Relaxed),

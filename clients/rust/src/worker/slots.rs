@@ -23,7 +23,7 @@ use tokio::{
 };
 use tracing::Instrument as _;
 
-use super::{Claimed, Failure, JobOutcome, PAUSE, Worker, completed, is_of_proxy};
+use super::{Claimed, Failure, JobOutcome, PAUSE, SharedByJobs, Worker, completed, is_of_proxy};
 use crate::{
     Client, ClientError, Coalescing,
     leases::{Leases, Lost},
@@ -143,8 +143,13 @@ where
         let (claim, concurrency) = (&self.worker.claim, self.worker.concurrency);
         let servers = self.client.client().transport.listed();
         tracing::info!(worker = %claim.node_id, %servers, queues = ?claim.queues, types = ?claim.work_types, concurrency, "worker started");
-        let mut slots: JoinSet<_> =
-            iter::repeat_n(Arc::clone(&self), self.worker.concurrency).map(Self::work).collect();
+        let shared = Arc::new(SharedByJobs {
+            thread: Handle::current(),
+            own_client: self.client.client().clone(),
+            changed: self.worker.changed.clone(),
+        });
+        let slot = || Arc::clone(&self).work(Arc::clone(&shared));
+        let mut slots: JoinSet<_> = iter::repeat_with(slot).take(concurrency).collect();
         let mut outcome = Ok(());
         while let Some(ended) = slots.join_next().await {
             if let Err(refused) =
@@ -159,7 +164,7 @@ where
     }
 
     /// Processes one job after the other. Reports a job's outcome and claims the next job in the same request.
-    async fn work(self: Arc<Self>) -> Result<(), ClientError> {
+    async fn work(self: Arc<Self>, shared: Arc<SharedByJobs>) -> Result<(), ClientError> {
         let (mut next, mut was_late) = (None, false);
         let mut report = JoinSet::new();
         let outcome = loop {
@@ -175,11 +180,13 @@ where
                     self.worker.rotate_past(&work.queue);
                     let job = Claimed::new(
                         self.worker.client.clone(),
+                        Arc::clone(&shared),
                         &self.leases,
                         *work,
                         self.is_ending.subscribe(),
                     );
                     let ended = self.carry_out(&job, turn).await;
+                    job.save_deferred().await;
                     was_late = matches!(ended, Some(JobOutcome::NotBegun));
                     while report.join_next().await.is_some() {}
                     let Some(ended) = ended else { continue };

@@ -14,10 +14,10 @@ use serde_json::{
     value::{RawValue, to_raw_value},
 };
 
-use super::{Claimed, Failure, Worker, shutdown_signals};
+use super::{Claimed, Failure, Worker, shutdown_signals, workflow::parse_changed};
 use crate::{
     ClientError, Task,
-    queue::{QueueName, WorkType},
+    queue::{QueueName, StepName, WorkType},
     wire::{CLAIM_NAMES_MAX, Code},
 };
 
@@ -32,6 +32,7 @@ type Handler = Arc<dyn Fn(Claimed) -> Result<Running, Failure> + Send + Sync>;
 pub struct Tasks {
     handlers: BTreeMap<WorkType, Handler>,
     queues: BTreeSet<QueueName>,
+    changed: BTreeMap<WorkType, Arc<[StepName]>>,
 }
 
 impl Tasks {
@@ -74,11 +75,29 @@ impl Tasks {
         self
     }
 
+    /// Like [`Worker::changed`], for one task. For its jobs, these names replace those of the worker.
+    ///
+    /// # Panics
+    /// If the task has no function yet, a name is invalid, or there are too many.
+    #[must_use]
+    pub fn changed<Args, Output>(mut self, task: Task<Args, Output>, names: &[&str]) -> Self {
+        let (work_type, _) = task.names().unwrap_or_else(|error| panic!("{error}"));
+        assert!(
+            self.handlers.contains_key(&work_type),
+            "{task:?} has no function: call `on` first"
+        );
+        self.changed.insert(work_type, parse_changed(names).into());
+        self
+    }
+
     async fn dispatch(self: Arc<Self>, job: Claimed) -> Result<Box<RawValue>, Failure> {
         let Some(handler) = self.handlers.get(&job.work_type) else {
             tracing::warn!("released the job, because this worker has no task of its type");
             return Err(Failure::release(RELEASE_DELAY));
         };
+        if let Some(names) = self.changed.get(&job.work_type) {
+            job.claimed.task_changed.get_or_init(|| Arc::clone(names));
+        }
         refuse_references(&job).await?;
         handler(job)?.await
     }

@@ -3,7 +3,10 @@
 //! `select!` and `try_join!` drop the calls that lose. If the function then makes another call, each loser is saved as a marker, and
 //! stays pending in later runs. So every run has the same winner, and a loser never runs after the function has moved on.
 
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    time::Duration,
+};
 
 use data_encoding::HEXLOWER;
 use ring::digest::{SHA256, digest};
@@ -13,7 +16,7 @@ use tokio::{
 };
 
 use super::{
-    run::{CallRecord, Key, suspended},
+    run::{CallRecord, Counted, Key, suspended},
     turn::Entry,
 };
 use crate::{
@@ -24,7 +27,7 @@ use crate::{
 
 const MARKER_PREFIX: &str = "quorate: dropped ";
 /// If nothing else happens for this long, a call that an earlier run dropped fails, because nothing will drop it again.
-const DROP_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const DROP_TIMEOUT: Duration = Duration::from_secs(1);
 
 tokio::task_local! {
     /// The step whose function is being polled.
@@ -51,6 +54,8 @@ pub(super) struct Call<'job> {
     index: usize,
     /// Whether a drop must be saved.
     needs_marker: bool,
+    /// Whether the servers have held the call, and not allowed it since.
+    pub(super) was_held: AtomicBool,
 }
 
 /// Counts a call as waiting until it is dropped.
@@ -110,6 +115,7 @@ impl Claimed {
         }
         if kind == OutcomeKind::Wait {
             call.open()?;
+            call.proceed_to_wait(history).await?;
         }
         Ok((call, history))
     }
@@ -127,6 +133,7 @@ impl<'job> Call<'job> {
             state.calls.push(CallRecord {
                 key,
                 is_pending: true,
+                is_dropped: false,
                 has_failed: false,
                 delivered,
                 alarms,
@@ -134,7 +141,8 @@ impl<'job> Call<'job> {
             (state.pending, state.working) = (state.pending + 1, state.working + 1);
             state.active_at = Some(Instant::now());
         });
-        let call = Self { job, name, kind, index, needs_marker: true };
+        let call =
+            Self { job, name, kind, index, needs_marker: true, was_held: AtomicBool::new(false) };
         if is_repeated {
             let name = &call.name;
             return Err(job.misuse(format!(
@@ -159,19 +167,20 @@ impl<'job> Call<'job> {
         )))
     }
 
-    fn key(&self) -> Key {
+    pub(super) fn key(&self) -> Key {
         (self.kind, self.name.clone())
     }
 
     async fn stay_pending(self) -> Failure {
-        let idle = self.idle();
+        let (idle, _staying) = (self.idle(), Counted::new(self.job, |state| &mut state.staying));
         loop {
             sleep(DROP_TIMEOUT).await;
             if let Err(ended) = self.job.check_call(self.name.as_str()) {
                 return ended;
             }
             let is_quiet = |at: Instant| at.elapsed() >= DROP_TIMEOUT;
-            if self.job.state(|it| it.working == 0 && it.active_at.is_none_or(is_quiet)) {
+            if self.job.state(|it| it.working <= it.held.len() && it.active_at.is_none_or(is_quiet))
+            {
                 break;
             }
         }
@@ -210,7 +219,12 @@ impl Drop for Call<'_> {
         self.job.change(|state| {
             (state.pending, state.working) = (state.pending - 1, state.working - 1);
             state.active_at = Some(Instant::now());
-            state.markers.extend(marker);
+            state.calls[self.index].is_dropped = marker.is_some();
+            if self.was_held.load(Relaxed) {
+                state.held_markers.extend(marker);
+            } else {
+                state.markers.extend(marker);
+            }
             state.calls[self.index].is_pending = false;
             state.order.pass(&self.key());
             if self.kind == OutcomeKind::Step {

@@ -135,7 +135,9 @@ impl Claimed {
         }
         let Some(value) = call.wait(history, awaited).await? else { return Ok((call, None)) };
         let value: ChildrenValue = serde_json::from_str(value.get()).map_err(|_| {
-            self.misuse(format!("{name} is the name of a signal: give the children another name"))
+            self.misuse(format!(
+                "{name} is the name of a sleep or a receive: give the children another name"
+            ))
         })?;
         let query = ChildrenQuery {
             name: Some(call.name.clone()),
@@ -190,8 +192,8 @@ impl<Output> Children<Output> {
         let job = &self.job;
         if self.is_mismatched {
             return Err(job.misuse(format!(
-                "the jobs of {0} differ from those of an earlier run. Restore the earlier code. Or, if all children may run \
-                 again and nothing was refunded, compute them in a step, and then retry the job with `--from {0}`",
+                "the jobs of {} differ from those of an earlier run. Restore the earlier code. Jobs that vary between runs must \
+                 be computed in a step",
                 self.name
             )));
         }

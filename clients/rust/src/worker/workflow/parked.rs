@@ -8,13 +8,16 @@ use std::{
     time::Duration,
 };
 
-use tokio::{task, time::sleep};
+use tokio::{
+    task,
+    time::{Instant, sleep},
+};
 
 use super::{run::RunState, turn::after};
-use crate::Claimed;
+use crate::{Claimed, queue::OutcomeKind};
 
-/// How often a wait looks for parked steps. A step that is polled shows that several times in between.
-pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a step is checked. A step that is polled shows that several times in between.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// More than one, because a blocked thread delays a step and the check alike.
 const MISSED_CHECKS: u8 = 3;
 
@@ -24,6 +27,7 @@ pub(super) struct Watched {
     task: Option<task::Id>,
     /// The number of checks since it was last polled.
     missed: Weak<AtomicU8>,
+    checked_at: Instant,
 }
 
 impl Watched {
@@ -35,8 +39,22 @@ impl Watched {
 impl RunState {
     /// The number of parked steps that count as working.
     pub(super) fn parked(&self) -> usize {
+        self.parked_steps().count()
+    }
+
+    /// Like [`RunState::parked`], without the steps that the servers hold.
+    pub(super) fn parked_unheld(&self) -> usize {
+        let is_held = |step: &Watched| {
+            self.held
+                .iter()
+                .any(|(kind, name)| *kind == OutcomeKind::Step && name.as_str() == step.name)
+        };
+        self.parked_steps().filter(|step| !is_held(step)).count()
+    }
+
+    fn parked_steps(&self) -> impl Iterator<Item = &Watched> {
         let is_idle = |step: &Watched| self.retries.keys().any(|name| name.as_str() == step.name);
-        self.watched.iter().filter(|step| step.is_parked() && !is_idle(step)).count()
+        self.watched.iter().filter(move |step| step.is_parked() && !is_idle(step))
     }
 }
 
@@ -48,6 +66,7 @@ impl Claimed {
             name: name.to_owned(),
             task: task::try_id(),
             missed: Arc::downgrade(&missed),
+            checked_at: Instant::now(),
         };
         self.change(|state| state.watched.push(watched));
         let mut step = std::pin::pin!(step);
@@ -60,10 +79,14 @@ impl Claimed {
         }
     }
 
-    /// Makes one check. A step in another task may only be blocked, so it never counts.
+    /// Checks the steps that are due. A step in another task may only be blocked, so it never counts.
     pub(super) fn check_for_parked_steps(&self) {
         self.change(|state| {
-            for step in state.watched.iter().filter(|step| step.task == task::try_id()) {
+            let is_due = |step: &&mut Watched| {
+                step.task == task::try_id() && step.checked_at.elapsed() >= CHECK_INTERVAL
+            };
+            for step in state.watched.iter_mut().filter(is_due) {
+                step.checked_at = Instant::now();
                 if let Some(missed) = step.missed.upgrade() {
                     missed.store(missed.load(Relaxed).saturating_add(1), Relaxed);
                 }

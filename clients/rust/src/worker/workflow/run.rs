@@ -2,7 +2,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, atomic::Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -15,12 +18,13 @@ use tokio::{
 use super::{
     order::Order,
     parked::Watched,
+    proceed::{ProceedLimit, begun_calls},
     turn::{Outbox, RETRY_DELAY},
 };
 use crate::{
     Claimed, Failure,
     queue::{OutcomeKind, StepName},
-    wire::{LogItem, SavedResponse, WriteLogsRequest},
+    wire::SavedResponse,
 };
 
 /// A step or a wait. They have separate names.
@@ -33,6 +37,9 @@ pub(in crate::worker) struct Run {
     pub(super) history: OnceCell<(SavedResponse, Instant)>,
     pub(super) state: watch::Sender<RunState>,
     pub(super) outbox: Arc<Mutex<Outbox>>,
+    /// Whether the run has repeated all calls that the servers require.
+    pub(super) is_caught_up: AtomicBool,
+    pub(super) proceed_limit: ProceedLimit,
 }
 
 #[derive(Default)]
@@ -52,8 +59,14 @@ pub(super) struct RunState {
     pub(super) open_wait: Option<StepName>,
     /// The number of steps that a shutdown holds back.
     pub(super) held_back: usize,
+    /// The calls that the servers hold until other branches have caught up.
+    pub(super) held: BTreeSet<Key>,
+    /// The number of calls that stay pending, because an earlier run has dropped them.
+    pub(super) staying: usize,
     /// The markers of dropped calls that the next call must save.
     pub(super) markers: Vec<StepName>,
+    /// The markers of held calls. They wait for an allowed call, because a run that has left its path must change nothing.
+    pub(super) held_markers: Vec<StepName>,
     /// The number of delivered outcomes, and how many of them were errors or the ends of waits.
     pub(super) delivered: usize,
     pub(super) alarms: usize,
@@ -73,6 +86,7 @@ pub(super) struct RunState {
 pub(super) struct CallRecord {
     pub(super) key: Key,
     pub(super) is_pending: bool,
+    pub(super) is_dropped: bool,
     pub(super) has_failed: bool,
     /// The counts of [`RunState`] at the time of the call.
     pub(super) delivered: usize,
@@ -175,14 +189,14 @@ impl Claimed {
         &self,
         ended: Result<T, Failure>,
     ) -> Result<T, Failure> {
-        if self.claimed.run.get().is_none() {
+        if self.claimed.run.get().is_none() && (ended.is_err() || !self.may_be_workflow()) {
             return ended;
         }
         self.change(|state| state.has_ended = true);
         // Steps may still run in other tasks.
         self.until(Duration::MAX, |state| state.pending == 0).await;
         if self.state(|state| state.error.is_none() && (ended.is_ok() || state.restart.is_some())) {
-            self.warn_of_uncalled().await;
+            self.proceed_to_end().await?;
         }
         if let Some(state) = self.state(|state| state.restart.clone()) {
             self.in_turn(|turn| turn.restart(state)).await?;
@@ -199,23 +213,6 @@ impl Claimed {
         })
     }
 
-    /// Warns in the worker's log and in the job's, if the function hasn't called all saved steps.
-    async fn warn_of_uncalled(&self) {
-        let Some((history, _)) = self.run().history.get() else { return };
-        let warning = self.state(|state| {
-            let called: BTreeSet<_> =
-                state.calls.iter().map(|it| (it.key.0 == OutcomeKind::Step, &it.key.1)).collect();
-            history.uncalled_warning(|kind, name| {
-                super::call::is_marker(name) || called.contains(&(kind == OutcomeKind::Step, name))
-            })
-        });
-        let Some(warning) = warning else { return };
-        tracing::warn!("the job {warning}");
-        let (work_id, text) = (self.work_id.clone(), format!("warning: the job {warning}\n"));
-        let items = vec![LogItem { work_id, token: self.token, offset: 0, text, last: true }];
-        drop(timeout(RETRY_DELAY, self.api().write_logs(&WriteLogsRequest { items })).await);
-    }
-
     /// The failed steps and children that an operator's retry may run again, because the function can't have acted on their failure.
     pub(in crate::worker) fn forgettable(&self, failure: &Failure) -> Vec<StepName> {
         let Some((history, _)) = self.claimed.run.get().and_then(|run| run.history.get()) else {
@@ -227,12 +224,13 @@ impl Claimed {
         self.state(|state| {
             let Some(last) = state.calls.last() else { return Vec::new() };
             // An earlier run may have got further than this one, and handled the error.
-            let is_step = |key: &Key| key.0 == OutcomeKind::Step;
-            let called: BTreeSet<_> =
-                state.calls.iter().map(|it| (is_step(&it.key), &it.key.1)).collect();
-            let known = order.iter().cloned().chain(history.open_calls());
-            let missed = known.filter(|key| {
-                !called.contains(&(is_step(key), &key.1)) && !super::call::is_marker(&key.1)
+            let called: BTreeSet<_> = state.calls.iter().map(|it| &it.key).collect();
+            let is_open_wait = |(kind, name): &Key| {
+                let wait = history.waits.get(name).filter(|_| *kind == OutcomeKind::Wait);
+                wait.is_some_and(|wait| !wait.read && wait.children.is_none())
+            };
+            let missed = begun_calls(history).filter(|key| {
+                !called.contains(key) && !super::call::is_marker(&key.1) && !is_open_wait(key)
             });
             let furthest = missed.map(|key| position(&key)).max().unwrap_or(0);
             let unhandled = state.calls.iter().filter(|call| {

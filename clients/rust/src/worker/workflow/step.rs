@@ -39,7 +39,8 @@ fn caught<T>(call: impl FnOnce() -> T) -> Result<T, Failure> {
 
 impl Claimed {
     /// Runs `function` until it succeeds or has used its attempts, and saves the outcome. Later runs of the job return that outcome
-    /// without calling it. It may still run again if the worker dies before the save, so make it idempotent.
+    /// without calling it. It may still run again if the worker dies before the save, so make it idempotent. If the step has
+    /// only one attempt, the job fails instead.
     ///
     /// # Errors
     /// A failure with a [`StepError`] after the last attempt. Any other failure means that the run has ended, for example because
@@ -149,6 +150,7 @@ impl Call<'_> {
             let at = *read_at + Duration::from_millis(error.retry_in_ms.unwrap_or(0));
             self.back_off(at, Some(&error.message), None).await?;
         }
+        let mut has_started = false;
         loop {
             let is_over =
                 |it: &mut SavedError| it.attempt >= max_attempts || job.state(|it| it.has_ended);
@@ -162,7 +164,15 @@ impl Call<'_> {
                 );
                 return Err(job.abort(Failure::new(error)));
             }
-            self.admit().await?;
+            if has_started {
+                self.admit().await?;
+                job.in_turn(|turn| async move { turn.job.check() }).await?;
+            } else {
+                self.proceed_to_step(max_attempts).await?;
+                has_started = true;
+            }
+
+            let started_at = Instant::now();
             let ended = CURRENT_STEP.scope(self.name.clone(), attempt()).await;
             if job.state(|state| state.misused.contains(&self.name)) {
                 job.check()?;
@@ -170,8 +180,7 @@ impl Call<'_> {
             let failure = match ended {
                 Ok(value) => {
                     let value = value?;
-                    let entry = Entry::Value(self.name.clone(), value.clone());
-                    job.in_turn(|mut turn| async move { turn.save(vec![entry]).await }).await?;
+                    self.save_value(value.clone(), max_attempts, started_at.elapsed()).await?;
                     return Ok(Ok(value));
                 }
                 Err(failure) => failure,
@@ -285,8 +294,9 @@ impl Call<'_> {
         Ok(())
     }
 
-    /// Returns when the step may start: no release is under way. At shutdown, it releases the job instead.
-    async fn admit(&self) -> Result<(), Failure> {
+    /// Releases the job at shutdown, so that the step starts on another worker. Another release may be under way when it returns,
+    /// so take a turn before the step starts.
+    pub(super) async fn admit(&self) -> Result<(), Failure> {
         let job = self.job;
         if job.is_draining() {
             let (_held_back, _idle, deadline) = (
@@ -309,6 +319,6 @@ impl Call<'_> {
                 }
             }
         }
-        job.in_turn(|turn| async move { turn.job.check() }).await
+        Ok(())
     }
 }

@@ -22,8 +22,8 @@ use crate::{
     calls::milliseconds,
     queue::{OutcomeKind, StepName, WAIT_TIMEOUT_MS_MAX},
     wire::{
-        Code, ReleaseRequest, SaveRequest, SaveTarget, SavedError, SavedQuery, StartRequest,
-        WaitRequest,
+        Code, ReleaseRequest, SaveRequest, SaveTarget, SavedError, SavedQuery, SavedResponse,
+        StartRequest, StepValue, WaitRequest,
     },
     worker::{
         is_of_proxy,
@@ -50,10 +50,14 @@ impl Entry {
     }
 }
 
-/// The outcomes that a shortage has left unsaved.
+/// The outcomes that aren't saved yet.
 #[derive(Default)]
 pub(super) struct Outbox {
+    /// The outcomes that a shortage has left unsaved.
     entries: VecDeque<Entry>,
+    /// The value that the next request saves, or else the timer.
+    pub(super) deferred: Option<StepValue>,
+    pub(super) has_timer: bool,
     /// Whether the attempt is marked as `unsaved`: if it is lost, the job fails instead of taking another branch.
     is_marked: bool,
     retry_at: Option<Instant>,
@@ -66,6 +70,7 @@ pub(super) struct Outbox {
 pub(super) struct Turn {
     pub(super) job: Claimed,
     pub(super) outbox: OwnedMutexGuard<Outbox>,
+    pub(super) is_on_worker_thread: bool,
 }
 
 /// The time until `at`, as the API takes it.
@@ -96,7 +101,9 @@ impl Claimed {
         let job = self.clone();
         let turn = async move {
             let outbox = Arc::clone(&job.run().outbox).lock_owned().await;
-            section(Turn { job: job.clone(), outbox }).await.map_err(|failure| job.abort(failure))
+            section(Turn { job: job.clone(), outbox, is_on_worker_thread: false })
+                .await
+                .map_err(|failure| job.abort(failure))
         };
         let task = tokio::spawn(CURRENT_JOB.scope(self.clone(), turn).in_current_span());
         task.await.unwrap_or_else(|error| Err(self.abort(error.into())))
@@ -161,6 +168,11 @@ fn is_full(error: &ClientError) -> bool {
 }
 
 impl Turn {
+    /// The client whose connections the current runtime drives.
+    pub(super) fn api(&self) -> &Client {
+        if self.is_on_worker_thread { &self.job.claimed.worker.own_client } else { self.job.api() }
+    }
+
     pub(super) fn has_unsaved(&self) -> bool {
         self.outbox.is_marked || !self.outbox.entries.is_empty()
     }
@@ -171,14 +183,25 @@ impl Turn {
         if job.run().history.initialized() {
             return Ok(());
         }
-        let query =
-            SavedQuery { token: Some(job.token), name: None, workflow: true, messages: true };
-        let history = job.repeat(|| job.api().saved(&job.work_id, &query)).await??;
+        let history = self.read_history().await?;
         if let Some(delay_ms) = history.postpone_ms {
             let release = job.release().unstarted("the cluster has no space for its children yet");
             return self.send_release(ReleaseRequest { delay_ms: Some(delay_ms), ..release }).await;
         }
 
+        self.keep_history(history);
+        Ok(())
+    }
+
+    pub(super) async fn read_history(&self) -> Result<SavedResponse, Failure> {
+        let job = &self.job;
+        let query =
+            SavedQuery { token: Some(job.token), name: None, workflow: true, messages: true };
+        Ok(job.repeat(|| job.api().saved(&job.work_id, &query)).await??)
+    }
+
+    pub(super) fn keep_history(&mut self, history: SavedResponse) {
+        let job = &self.job;
         self.outbox.checkpoint_number = history.number;
         job.change(|state| {
             let keys = history.order.iter().flatten();
@@ -189,7 +212,6 @@ impl Turn {
             }
         });
         _ = job.run().history.set((history, Instant::now()));
-        Ok(())
     }
 
     /// Saves outcomes, or keeps them in a shortage.
@@ -208,6 +230,10 @@ impl Turn {
     /// Returns whether everything is saved. After a refusal, only an urgent flush tries again at once.
     pub(super) async fn flush(&mut self, is_urgent: bool) -> Result<bool, Failure> {
         let job = &self.job.clone();
+        if let Some(StepValue { step, value }) = self.outbox.deferred.take() {
+            self.outbox.entries.push_front(Entry::Value(step, value));
+        }
+
         let is_due = is_urgent || self.outbox.retry_at.is_none_or(|at| at <= Instant::now());
         while let Some(entry) = self.outbox.entries.pop_front() {
             let is_saved = is_due
@@ -216,7 +242,7 @@ impl Turn {
                     Entry::Error(name, error) => {
                         self.send_save(name, RawValue::NULL, Some(error)).await?.is_some()
                     }
-                    Entry::Wait(wait) => job.write(|| job.api().wait(wait)).await?.is_some(),
+                    Entry::Wait(wait) => job.write(|| self.api().wait(wait)).await?.is_some(),
                 };
             if !is_saved {
                 self.outbox.entries.push_front(entry);
@@ -235,7 +261,7 @@ impl Turn {
                 token: job.token,
                 unsaved: Some(unsaved),
             };
-            job.repeat(|| job.api().start(&request)).await??;
+            job.repeat(|| self.api().start(&request)).await??;
             self.outbox.is_marked = unsaved;
         }
         Ok(!unsaved)
@@ -248,18 +274,25 @@ impl Turn {
         value: &RawValue,
         error: Option<&SavedError>,
     ) -> Result<Option<u64>, Failure> {
-        let job = &self.job;
-        let target = SaveTarget::Step { step: step.clone() };
-        let request = SaveRequest {
-            work_id: job.work_id.clone(),
-            token: job.token,
-            target,
+        let request = self.save_request(step, value, error);
+        let saved = self.job.write(|| self.api().save(&request)).await?;
+        Ok(saved.map(|it| it.retry_in_ms.unwrap_or(0)))
+    }
+
+    pub(super) fn save_request(
+        &self,
+        step: &StepName,
+        value: &RawValue,
+        error: Option<&SavedError>,
+    ) -> SaveRequest {
+        SaveRequest {
+            work_id: self.job.work_id.clone(),
+            token: self.job.token,
+            target: SaveTarget::Step { step: step.clone() },
             value: value.to_owned(),
             workflow: true,
             error: error.cloned(),
-        };
-        let saved = job.write(|| job.api().save(&request)).await?;
-        Ok(saved.map(|it| it.retry_in_ms.unwrap_or(0)))
+        }
     }
 
     /// Whether no call is working or due, and everything is saved.

@@ -1,4 +1,4 @@
-//! Sleeps, signals, messages, restarts and checkpoints.
+//! Sleeps, messages, restarts and checkpoints.
 
 use std::time::Duration;
 
@@ -8,7 +8,6 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     call::Call,
-    parked::CHECK_INTERVAL,
     run::suspended,
     step::STOPPING,
     turn::{Entry, RETRY_DELAY, Turn, after, ms_until},
@@ -51,6 +50,7 @@ impl Awaited {
 
 impl Claimed {
     /// Suspends the job for this long, without occupying a worker. The function then runs again from the top.
+    /// [`Client::wake`](crate::Client::wake) ends the sleep early.
     ///
     /// # Errors
     /// A failure that the function must return, when the job is suspended. The same applies to all waits.
@@ -60,17 +60,8 @@ impl Claimed {
             .map(drop::<Option<serde::de::IgnoredAny>>)
     }
 
-    /// Suspends the job until it gets the signal `name`, and returns its value; `None` after the timeout. `Duration::MAX` means no
-    /// timeout. A value of another type is a [`StepError`].
-    pub async fn wait_for<T: DeserializeOwned>(
-        &self,
-        name: &str,
-        timeout: Duration,
-    ) -> Result<Option<T>, Failure> {
-        self.wait(name, Awaited::within(timeout)).await
-    }
-
-    /// Like [`Claimed::wait_for`], for the oldest message of these topics.
+    /// Suspends the job until it has a message of one of these topics, and returns the oldest; `None` after the timeout.
+    /// `Duration::MAX` means no timeout. A value of another type is a [`StepError`].
     pub async fn receive<T: DeserializeOwned>(
         &self,
         name: &str,
@@ -169,12 +160,9 @@ impl Call<'_> {
         if let Some(earlier) = history.waits.get(&self.name).filter(|it| it.read) {
             return Ok(value_of(earlier.status, &earlier.value));
         }
-        let (job, _idle, mut checked_at) = (self.job, self.idle(), Instant::now());
+        let (job, _idle) = (self.job, self.idle());
         while !job.state(|state| state.has_ended) {
-            if checked_at.elapsed() >= CHECK_INTERVAL {
-                checked_at = Instant::now();
-                job.check_for_parked_steps();
-            }
+            job.check_for_parked_steps();
             let (name, asked, was_idle) =
                 (self.name.clone(), awaited.clone(), job.state(|it| it.working == 0));
             if let Some(end) = job.in_turn(|turn| turn.ask(name, asked)).await? {
