@@ -35,6 +35,8 @@ pub const MEMORY_FULL: &str = "memory_full";
 pub const RESULTS_WHILE_FULL: &str = "results while full";
 /// Jobs that were completed with a short result after their long result or their `then` was refused.
 pub const RESULTS_SHORTENED: &str = "results shortened";
+/// Steps that were recorded as started while new jobs were refused.
+pub const STEPS_WHILE_FULL: &str = "steps started while full";
 /// Servers that started while new jobs were refused.
 pub const STARTS_WHILE_FULL: &str = "starts while full";
 /// Times that a full cluster took jobs again after a purge.
@@ -45,6 +47,18 @@ pub const LEFT_EARLY: &str = "jobs that left early";
 pub const HISTORIES_SHORTENED: &str = "histories shortened";
 /// Schedules that added the jobs of several missed times.
 pub const CATCH_UPS: &str = "schedules that caught up";
+/// Calls of workflows that `proceed` allowed.
+pub const CALLS_ALLOWED: &str = "calls allowed";
+/// Calls that `proceed` refused while the job stayed leased.
+pub const CALLS_HELD: &str = "calls held";
+/// Runs that were stopped, because they had left their job's path.
+pub const RUNS_STOPPED: &str = "runs stopped";
+/// Retries of stopped jobs.
+pub const STOPS_RETRIED: &str = "stopped jobs retried";
+/// Jobs that failed, because a step with one attempt was interrupted.
+pub const STEPS_INTERRUPTED: &str = "steps interrupted";
+/// Jobs that were suspended before log version 10, and got their signal or message after the switch.
+pub const WAITS_CARRIED_OVER: &str = "waits carried over";
 /// Disks that the queue had outgrown when a majority needed them. It is only counted: no run has to meet it.
 pub const DISKS_ENLARGED: &str = "disks enlarged";
 
@@ -67,11 +81,18 @@ pub fn all() -> impl Iterator<Item = &'static str> {
         MEMORY_FULL,
         RESULTS_WHILE_FULL,
         RESULTS_SHORTENED,
+        STEPS_WHILE_FULL,
         STARTS_WHILE_FULL,
         ADDS_AFTER_PURGES,
         LEFT_EARLY,
         HISTORIES_SHORTENED,
         CATCH_UPS,
+        CALLS_ALLOWED,
+        CALLS_HELD,
+        RUNS_STOPPED,
+        STOPS_RETRIED,
+        STEPS_INTERRUPTED,
+        WAITS_CARRIED_OVER,
     ];
     conditions.into_iter().chain(COMMANDS)
 }

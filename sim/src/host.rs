@@ -107,7 +107,7 @@ pub struct HostContext {
     pub place: HostIndex,
     /// The settings that all hosts share.
     pub config: ClusterConfig,
-    /// Whether the cluster is to stay with the log's first version for now: the same for all.
+    /// Whether the cluster is to stay with the oldest served version of the log for now: the same for all.
     pub is_upgrade_held: Arc<AtomicBool>,
     /// Its name.
     pub name: &'static str,

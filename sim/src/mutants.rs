@@ -41,7 +41,7 @@ const MUTANTS: [(&str, &str); 32] = [
     ("M42", "a stalled leader keeps the leadership"),
     ("M43", "a delayed checkpoint undoes a later one"),
     ("M44", "a save takes any token"),
-    ("M45", "a signal before its wait is dropped"),
+    ("M45", "a message before its receive is dropped"),
     ("M46", "a removed voter joins again by itself"),
     ("M47", "a server stops joining once its directory isn't fresh"),
     ("M48", "a server with a voter's name replaces it from another address"),

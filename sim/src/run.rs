@@ -178,7 +178,8 @@ struct Run<'a> {
     cluster: Cluster<'a>,
     fault_plan: Vec<(usize, schedule::PlannedFault)>,
     oracle: Oracle,
-    upgrade_at: Duration,
+    /// `None` once the hosts no longer hold the upgrade.
+    upgrade_at: Option<Duration>,
     phase: watch::Sender<RunPhase>,
     progress: PhaseProgress,
     /// What every host that is up does, and in which term.
@@ -199,7 +200,7 @@ impl Run<'_> {
             Cluster::new(seed, ClusterConfig::of_seed(seed), rng, recorder, &phases, &progress);
         let roles = RaftRolesByHost::default();
         let oracle = Oracle::new((!schedule::has_changes(seed)).then(|| schedule::size(seed)));
-        let upgrade_at = schedule::upgrade_at(seed);
+        let upgrade_at = Some(schedule::upgrade_at(seed));
         Self { cluster, fault_plan, oracle, upgrade_at, phase, progress, roles }
     }
 
@@ -207,8 +208,8 @@ impl Run<'_> {
         let mut fault_plan = std::mem::take(&mut self.fault_plan).into_iter().peekable();
         while self.cluster.elapsed() < RUN {
             let now = self.cluster.elapsed();
-            if now >= self.upgrade_at {
-                self.cluster.release_upgrade();
+            if self.upgrade_at.take_if(|at| *at <= now).is_some() {
+                self.end_upgrade_hold()?;
             }
             while let Some((_, planned)) = fault_plan.next_if(|(_, planned)| planned.at <= now) {
                 self.cluster.begin(planned);
@@ -234,6 +235,15 @@ impl Run<'_> {
         self.step_until_done(RunPhase::Barrier, &all, READ)?;
         self.enter(RunPhase::Read);
         self.step_until_done(RunPhase::Read, &all, READ)
+    }
+
+    fn end_upgrade_hold(&self) -> Result<(), String> {
+        let version = self.cluster.log_version();
+        if version > quorate::queue::Version::OLDEST_SERVED.0 {
+            return Err(format!("the log has version {version}, although the upgrade is held"));
+        }
+        self.cluster.release_upgrade();
+        Ok(())
     }
 
     /// Heals all, and has every host become a voter again. Where no disk was lost or no voter removed so far, because a

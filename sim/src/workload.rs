@@ -38,6 +38,7 @@ use crate::{
 
 mod commands;
 mod dead_letters;
+mod deploys;
 mod gossip_workers;
 mod heavy;
 mod operate;
@@ -154,6 +155,7 @@ impl HostClientContext {
         tasks.push(tokio::task::spawn_local(self.client(WORKERS + 1).operate(workers)));
         tasks.push(tokio::task::spawn_local(self.client(WORKERS + 2).press()));
         tasks.push(tokio::task::spawn_local(self.client(WORKERS + 4).resume_jobs()));
+        tasks.push(tokio::task::spawn_local(self.client(WORKERS + 5).deploy_workflows()));
         tasks.extend(
             gossip
                 .map(|gossip| tokio::task::spawn_local(gossip_workers::run(self.clone(), gossip))),
@@ -492,6 +494,7 @@ fn answered(rev: u64, response: CommandReply) -> CallOutcome {
         CommandReply::SharePaused
         | CommandReply::LeaseSet
         | CommandReply::ShortageSet
+        | CommandReply::Proceeded(_)
         | CommandReply::Announced => ok(json!({})),
     }
 }

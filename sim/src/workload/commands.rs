@@ -19,7 +19,7 @@ use crate::conditions::{DISK_FULL, MEMORY_FULL};
 pub(super) const SHORT_RESULT_BYTES: usize = 256;
 
 /// The kinds of commands that clients submit, as [`kind`] names them. Claims go another way, and have their own checkers.
-pub const COMMANDS: [&str; 63] = [
+pub const COMMANDS: [&str; 64] = [
     "`add`",
     "`add` with conditions",
     "`start`",
@@ -71,18 +71,19 @@ pub const COMMANDS: [&str; 63] = [
     "`move --back` in bulk",
     "`save`",
     "`wait`",
-    "`signal`",
+    "`wake`",
     "`retry --from`",
     "`retry --only`",
     "a provisional queue",
     "a step's error",
     "a workflow's wait",
-    "`signal` with a digest",
+    "a signal of release 0.7",
     "`send`",
     "`restart`",
     "a mark of an attempt",
     "a parent's children",
     "a batch's children",
+    "`proceed`",
 ];
 
 /// The response to one attempt.
@@ -150,6 +151,7 @@ fn may_be_limited(command: &Command) -> bool {
         | Command::Restart(_)
         | Command::AddChildren(_)
         | Command::MarkAttempt(..)
+        | Command::Proceed(_)
         | Command::Cancel(_) => true,
         _ => false,
     }
@@ -164,6 +166,7 @@ fn must_pass(command: &Command) -> bool {
         Command::Restart(restart) => restart.value.len() <= SHORT_RESULT_BYTES,
         Command::Heartbeat(_)
         | Command::MarkAttempt(..)
+        | Command::Proceed(_)
         | Command::Fail(_)
         | Command::Release(_)
         | Command::ReleaseWith(_)
@@ -206,12 +209,13 @@ fn kind(command: &Command) -> &'static str {
         Command::Save(save) if matches!(save.target, SaveTarget::StepError(_)) => "a step's error",
         Command::Save(_) => "`save`",
         Command::Wait(_) => "`wait`",
-        Command::Signal(_) => "`signal`",
-        Command::SignalWith { .. } => "`signal` with a digest",
+        Command::Signal(_) => "`wake`",
+        Command::SignalWith { .. } => "a signal of release 0.7",
         Command::WaitWith(_) => "a workflow's wait",
         Command::Send(_) => "`send`",
         Command::Restart(_) => "`restart`",
         Command::MarkAttempt(..) => "a mark of an attempt",
+        Command::Proceed(_) => "`proceed`",
         Command::AddChildren(page) => match page.owner {
             SetOwner::Lease(_) => "a parent's children",
             SetOwner::Batch(_) => "a batch's children",

@@ -11,7 +11,8 @@ use quorate::{
     node::Consistency,
     queue::{
         Action, Add, Cancel, Command, CommandReply, Dependencies, JobId, JobOrTombstone, LeaseRef,
-        QueueName, Save, SaveTarget, Signal, State, StepName, Token, WAIT_TIMEOUT_MS_MAX, Wait,
+        QueueName, Save, SaveTarget, SendMessage, State, StepName, Token, WAIT_TIMEOUT_MS_MAX,
+        Wait, WorkflowWait,
     },
 };
 use serde_json::{Value, json};
@@ -19,7 +20,7 @@ use tokio::time;
 
 use super::{Client, HOLD, TIMEOUT, name, new_job};
 
-const PREFIX: &str = "resuming.";
+pub(super) const PREFIX: &str = "resuming.";
 
 /// Whether this is the queue of such a client.
 pub(super) fn has_queue(queue: &QueueName) -> bool {
@@ -106,18 +107,8 @@ impl Client {
             ResumeCall::Checkpoint(token, number, value) => {
                 save(token, SaveTarget::Checkpoint(*number), value)
             }
-            ResumeCall::Wait(token, signal) => Command::Wait(Box::new(Wait {
-                holding: holding(token),
-                name: name(signal, StepName::parse),
-                timeout_ms: WAIT_TIMEOUT_MS_MAX,
-                keeps_lease: false,
-                is_sleep: false,
-            })),
-            ResumeCall::Signal(signal, value) => Command::Signal(Box::new(Signal {
-                job: job.clone(),
-                name: name(signal, StepName::parse),
-                value: value.to_string().into(),
-            })),
+            ResumeCall::Receive(token, topic) => receive(&holding(token), topic),
+            ResumeCall::Send(topic, value) => message(job, topic, *value),
             ResumeCall::ReadSaved | ResumeCall::ReadState => {
                 let read = self
                     .handle
@@ -136,6 +127,34 @@ impl Client {
     }
 }
 
+/// A wait without topics and without a timeout, which releases the job.
+pub(super) fn wait(holding: &LeaseRef, wait_name: &str) -> Wait {
+    Wait {
+        holding: holding.clone(),
+        name: name(wait_name, StepName::parse),
+        timeout_ms: WAIT_TIMEOUT_MS_MAX,
+        keeps_lease: false,
+        is_sleep: false,
+    }
+}
+
+/// A receive that is named after its topic.
+pub(super) fn receive(holding: &LeaseRef, topic: &str) -> Command {
+    let wait = wait(holding, topic);
+    let topics = vec![wait.name.clone()];
+    Command::WaitWith(Box::new(WorkflowWait { wait, topics, closes: false, wake_in_ms: None }))
+}
+
+/// A message whose key is its topic.
+pub(super) fn message(job: &JobId, topic: &str, value: u64) -> Command {
+    Command::Send(Box::new(SendMessage {
+        job: job.clone(),
+        topic: name(topic, StepName::parse),
+        value: value.to_string().into(),
+        key: topic.into(),
+    }))
+}
+
 /// A job's state and saved values. `None` if it is gone, as a job may be that has failed in a shortage.
 fn saved_view(state: &State, id: &JobId) -> Option<Value> {
     let JobOrTombstone::Job(job) = state.job(id)? else { return None };
@@ -144,12 +163,16 @@ fn saved_view(state: &State, id: &JobId) -> Option<Value> {
     let steps: Value =
         saved.steps().iter().map(|it| (it.name.as_str(), number(&it.value))).collect();
     let waits = saved.waits().map(|it| {
-        (it.name.as_str(), json!({"status": it.status, "value": it.value.and_then(number)}))
+        let message = json!({"topic": it.topic, "value": it.value.and_then(number)});
+        (it.name.as_str(), json!({"status": it.status, "value": message}))
     });
+    let unread =
+        saved.messages().iter().map(|it| json!({"topic": it.topic, "bytes": it.value.len()}));
     Some(json!({
         "state": job.state,
         "steps": steps,
         "waits": waits.collect::<Value>(),
+        "unread_messages": unread.collect::<Value>(),
         "number": saved.checkpoint().map(|it| it.number),
         "checkpoint": saved.checkpoint().and_then(|it| number(&it.value)),
     }))

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use quorate::queue::{
     AddChildren, AddWithConditions, AttemptMark, Cancel, Command, Fail, JobId, LeaseRef, QueueName,
-    Restart, Retry, Save, SaveTarget, SendMessage, SetOwner, Signal, StepFailure, StepName, Wait,
+    Restart, Retry, Save, SaveTarget, SendMessage, SetOwner, StepFailure, StepName, Wait,
     WorkflowWait,
 };
 
@@ -42,13 +42,11 @@ impl Client {
 
     /// Runs one attempt of a job that no checker follows. It ends with a restart or a failure, and leaves a message unread.
     pub(super) async fn run_as_workflow(&self, holding: &LeaseRef) {
-        let [step, topic, approval] =
-            ["charge", "chat", "approval"].map(|it| name(it, StepName::parse));
+        let [step, topic] = ["charge", "chat"].map(|it| name(it, StepName::parse));
         let send = |key: &str| {
             let (job, topic) = (holding.job.clone(), topic.clone());
             Command::Send(Box::new(SendMessage { job, topic, value: "1".into(), key: key.into() }))
         };
-        let signal = Signal { job: holding.job.clone(), name: approval, value: "1".into() };
         let target = SaveTarget::StepError(StepFailure {
             name: step.clone(),
             kind: "Declined".into(),
@@ -77,7 +75,6 @@ impl Client {
             Command::MarkAttempt(holding.clone(), AttemptMark::Forget(vec![step])),
             end,
             send("unread"),
-            Command::SignalWith { signal: Box::new(signal), digest: 1 },
         ] {
             _ = self.answer(command).await;
         }

@@ -6,6 +6,7 @@ use quorate::{
     queue::{
         Claim, ClaimedJob, Command, CommandReply, Complete, CompleteWithConditions, Conditions,
         Fail, Heartbeat, HeartbeatItem, LeaseRef, Outcome, QueueName, Release, RequestId, Retry,
+        Version,
     },
     wire::{ERROR_BYTES_MAX, RESULT_BYTES_MAX},
 };
@@ -16,9 +17,12 @@ use super::{FILLED, KEPT, TextLengthMode};
 use crate::{
     conditions::{
         LONGEST_ERRORS, LONGEST_PROGRESS, LONGEST_RESULTS, RESULTS_SHORTENED, RESULTS_WHILE_FULL,
+        STEPS_WHILE_FULL,
     },
     texts::text,
-    workload::{Client, CommandError, HOLD, TIMEOUT, commands::SHORT_RESULT_BYTES, name},
+    workload::{
+        Client, CommandError, HOLD, TIMEOUT, commands::SHORT_RESULT_BYTES, deploys::step, name,
+    },
 };
 
 /// The length of a lease, ms.
@@ -30,6 +34,9 @@ impl Client {
         for holding in self.claim_from(&FILLED, 3).await {
             if self.rng.random_range(0..3) == 0 {
                 self.report_progress(holding.clone(), texts).await;
+            }
+            if self.rng.random_range(0..4) == 0 && self.handle.has_log_version(Version::TENTH) {
+                self.start_step(&holding).await;
             }
             match self.rng.random_range(0..8) {
                 0..=2 => self.complete(holding, texts, 0).await,
@@ -76,6 +83,13 @@ impl Client {
         let heartbeat = Command::Heartbeat(Heartbeat { worker: None, items: vec![beat] });
         if self.answer(heartbeat).await.is_ok() && len == RESULT_BYTES_MAX {
             self.recorder.count(LONGEST_PROGRESS);
+        }
+    }
+
+    async fn start_step(&self, holding: &LeaseRef) {
+        let proceed = Command::Proceed(Box::new(step(holding, "work", 3)));
+        if self.answer(proceed).await.is_ok() && self.rounds.is_full() {
+            self.recorder.count(STEPS_WHILE_FULL);
         }
     }
 
