@@ -12,6 +12,9 @@ use crate::{
 const TOO_MANY: &str = "too many arguments: `queue add` takes a queue and one payload. Put JSON in single quotes, so that the \
                         shell doesn't split it: queue add mail '{\"to\": \"a\"}'";
 
+const LONE_DASH: &str = "a lone `-` could be stdin or a queue's name. To read the payload from stdin, run `queue add default -`. \
+                         To add to the queue `-`, run `queue add --queue=-`";
+
 /// The queue and the payload, as they were typed.
 #[derive(Debug, Args)]
 pub(super) struct AddWords {
@@ -70,8 +73,10 @@ impl AddWords {
         if !self.further_words.is_empty() {
             return Err(Failure::usage(TOO_MANY));
         }
+        if self.lone_queue() == Some("-") && payload_flag.is_none() {
+            return Err(Failure::usage(LONE_DASH));
+        }
 
-        let is_stdin = self.lone_queue() == Some("-") && payload_flag.is_none();
         let (queue, payload) = match (self.named_queue, self.first_word, self.second_word) {
             (None, Some(FirstWord::Payload(_)), Some(word)) if QueueName::parse(&word).is_ok() => {
                 return Err(Failure::usage(format!(
@@ -81,7 +86,6 @@ impl AddWords {
             (_, Some(FirstWord::Payload(_)), Some(_)) => return Err(Failure::usage(TOO_MANY)),
             (queue, Some(FirstWord::Payload(payload)), None) => (queue, Some(payload)),
             (queue, None, _) => (queue, None),
-            (None, Some(FirstWord::Queue(_)), _) if is_stdin => (None, Some("-".to_owned())),
             (None, Some(FirstWord::Queue(queue)), payload) => (Some(queue), payload),
             (Some(queue), Some(FirstWord::Queue(word)), None) if is_payload(word.as_str()) => {
                 (Some(queue), Some(word.to_string()))
@@ -146,7 +150,8 @@ mod tests {
             (&["{\"to\": \"a\"}"], None, Some("{\"to\": \"a\"}")),
             (&["\"text\""], None, Some("\"text\"")),
             (&["@job.json"], None, Some("@job.json")),
-            (&["-"], None, Some("-")),
+            (&["--queue=-"], Some("-"), None),
+            (&["--queue", "mail", "-"], Some("mail"), Some("-")),
             (&["--queue", "mail", "[1]"], Some("mail"), Some("[1]")),
             (&["--queue", "mail", "7"], Some("mail"), Some("7")),
         ] {
@@ -178,6 +183,8 @@ mod tests {
             (&["mail", "{to:", "a}"][..], None, "single quotes"),
             (&["{to:", "a}"], None, "single quotes"),
             (&["mail", "a:1", "b:2"], None, "single quotes"),
+            (&["-"], None, "`queue add default -`"),
+            (&["-"], None, "`queue add --queue=-`"),
             (&["{}", "mail"], None, "the queue comes before the payload"),
             (&["letters", "--queue", "mail"], None, "the queue was given twice"),
             (&["mail", "{}"], Some("--payload"), "can't be used with --payload"),
