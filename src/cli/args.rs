@@ -14,12 +14,12 @@ use crate::cli::{
     input::setting_args::ClientArgs,
     jobs::{
         add, cancel, change, children, count, discard, errors, get, history, list, logs, outbox,
-        retry, schedule, send, signal, why,
+        retry, schedule, send, wake, why,
     },
     queues::{dead_letters, operate, queues, retention, set_queue, shares, usage},
     work::{
         claim, complete, fail, gossip, heartbeat, release,
-        resume::{checkpoint, gather, restart, step, wait},
+        resume::{changed, checkpoint, gather, restart, step, wait},
         run, worker, workers,
     },
 };
@@ -95,18 +95,18 @@ pub(super) enum Command {
     Checkpoint(checkpoint::CheckpointArgs),
     /// Release the job for a time, without using an attempt.
     Sleep(wait::SleepArgs),
-    /// Release the job until a signal comes, and print the signal's value.
-    WaitFor(wait::WaitForArgs),
     /// Release a workflow until a message comes, and print the message.
     Receive(wait::ReceiveArgs),
     /// Run child jobs, release the job until they finish, and print their outcomes.
     Gather(gather::GatherArgs),
     /// Restart a workflow with a new state, and forget its steps and waits.
     ContinueAsNew(restart::RestartArgs),
+    /// Name the steps that a deploy has added, removed or renamed.
+    Changed(changed::ChangedArgs),
     /// Send a message to a workflow's mailbox.
     Send(send::SendArgs),
-    /// Send a signal to a job that waits for it, now or later.
-    Signal(signal::SignalArgs),
+    /// End a job's sleep early.
+    Wake(wake::WakeArgs),
     /// Cancel jobs.
     Cancel(cancel::CancelArgs),
     /// Change the priority, delay, queue, tags or payload of jobs.
@@ -219,6 +219,12 @@ pub(super) enum Command {
     /// Write the man pages.
     #[command(hide = true)]
     ManPages(man_pages::ManPagesArgs),
+    /// Removed; use `queue receive`.
+    #[command(hide = true)]
+    WaitFor(wait::WaitForArgs),
+    /// Removed; use `queue send` or `queue wake`.
+    #[command(hide = true)]
+    Signal(wake::SignalArgs),
 }
 
 #[cfg(test)]

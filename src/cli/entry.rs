@@ -151,9 +151,7 @@ fn run(
             Command::Step(args) => args.run(&session, environment).await,
             Command::Checkpoint(args) => args.run(&session, environment).await,
             Command::Sleep(args) => args.run(&session, environment).await,
-            Command::WaitFor(args) => {
-                args.run(&session, environment, &cli.global.settings.flags).await
-            }
+            Command::WaitFor(args) => args.run(&session, environment).await,
             Command::Receive(args) => {
                 args.run(&session, environment, &cli.global.settings.flags).await
             }
@@ -161,8 +159,10 @@ fn run(
                 args.run(&session, environment, &cli.global.settings.flags).await
             }
             Command::ContinueAsNew(args) => args.run(&session, environment).await,
+            Command::Changed(args) => args.run(&session, environment).await,
             Command::Send(args) => interruptible(args.run(&session)).await,
-            Command::Signal(args) => interruptible(args.run(&session)).await,
+            Command::Wake(args) => interruptible(args.run(&session)).await,
+            Command::Signal(args) => Err(args.failure()),
             Command::Cancel(args) => interruptible(args.run(&session)).await,
             Command::Get(args) => interruptible(args.run(&session)).await,
             Command::Change(args) => interruptible(args.run(&session)).await,
@@ -252,7 +252,7 @@ fn may_be_script_command(arguments: &[OsString]) -> bool {
     matches
         .as_ref()
         .and_then(|it| it.subcommand_name())
-        .is_none_or(|name| SCRIPT_COMMANDS.contains(&name))
+        .is_none_or(|name| SCRIPT_COMMANDS.contains(&name) || name == "wait-for")
 }
 
 /// Whether the arguments seem to ask for JSON. Needed before they are parsed.

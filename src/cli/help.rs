@@ -9,7 +9,7 @@ use super::args::Command;
 
 /// The commands that act on the job whose script runs them.
 pub(super) const SCRIPT_COMMANDS: &[&str] =
-    &["step", "checkpoint", "sleep", "wait-for", "receive", "gather", "continue-as-new"];
+    &["step", "checkpoint", "sleep", "receive", "gather", "continue-as-new", "changed"];
 
 /// The groups. Every command is in one of them.
 const GROUPS: &[(&str, &[&str])] = &[
@@ -18,7 +18,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         "Jobs",
         &[
             "add", "schedule", "get", "logs", "why", "children", "list", "count", "errors",
-            "history", "cancel", "retry", "discard", "change", "move", "signal", "send", "outbox",
+            "history", "cancel", "retry", "discard", "change", "move", "send", "wake", "outbox",
         ],
     ),
     ("In a job's script", SCRIPT_COMMANDS),

@@ -3,7 +3,6 @@
 use std::{
     ffi::{OsStr, OsString},
     future::pending,
-    process::ExitStatus,
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
@@ -25,7 +24,7 @@ use super::{
     post::Endpoint,
     program::StartError,
     reply::PostOutcome,
-    script::{LocalState, RUNNING_STEPS_TIMEOUT, ScriptJob, WorkflowCalls, WorkflowRun},
+    script::{History, LocalState, ScriptEnd, ScriptJob, WorkflowRun},
     settlement::{Diagnostics, Settlement, last_moment},
     stdio::{OUTPUT_TIMEOUT, StdioTasks},
 };
@@ -121,8 +120,7 @@ impl AttemptContext {
         let query = SavedQuery {
             token: Some(self.work.token),
             name: StepName::parse("none").ok(),
-            workflow: false,
-            messages: false,
+            ..SavedQuery::default()
         };
         let saved = timeout(BACKLOG_TIMEOUT, self.client.saved(&self.work.work_id, &query)).await;
         saved.ok()?.ok()?.value.backlog_interval_ms.map(Duration::from_millis)
@@ -175,21 +173,18 @@ impl AttemptContext {
             id: self.work.work_id.clone(),
             token: self.work.token,
             local: LocalState { dir: Some(dir.shared()), depth: 0 },
-            is_workflow: self.options.is_workflow,
             // The heartbeats report an outage.
             warn: |_| (),
         };
-        let (workflow, mut variables) = (WorkflowRun(&job), dir.variables(false).to_vec());
-        if job.is_workflow {
-            match self.unless_stopped(Box::pin(workflow.begin())).await {
-                Ok(Ok(restarts)) => variables.extend([
-                    (AttemptDir::WORKFLOW_VARIABLE, "1".to_owned()),
-                    ("QUEUE_RESTARTS", restarts.to_string()),
-                ]),
-                Ok(Err(release)) => return self.settle_and_claim(release).await,
-                Err(why) => return self.on_stopped(why, true).await,
-            }
-        }
+        let workflow = WorkflowRun(&job);
+        let history = match self.unless_stopped(Box::pin(workflow.begin(&self.work))).await {
+            Ok(Ok(history)) => history,
+            Ok(Err(release)) => return self.settle_and_claim(release).await,
+            Err(why) => return self.on_stopped(why, true).await,
+        };
+
+        let mut variables = dir.variables(false).to_vec();
+        variables.push(("QUEUE_RESTARTS", history.restarts.to_string()));
         let mut child = match self.start(program, arguments, variables) {
             Ok(child) => child,
             Err(error) => return self.release(LocalFailure::of_start(&error), true).await,
@@ -208,12 +203,7 @@ impl AttemptContext {
             let output = || self.options.secrets.masked(&streams.output());
             live_output::report(&self.client, &self.work, &self.lease, output).await;
         };
-        let script = async {
-            if job.is_workflow {
-                return workflow.ended(&mut child, dir.announced(&[Marker::StopRequested])).await;
-            }
-            Ok((Some(child.ended().await?), WorkflowCalls::default()))
-        };
+        let script = workflow.ended(&mut child, dir.announced(&[Marker::StopRequested]));
         let ended = tokio::select! {
             biased;
             ended = self.unless_stopped(script) => ended,
@@ -221,10 +211,10 @@ impl AttemptContext {
             () = self.announce_drain(&dir) => unreachable!("it never returns"),
             () = say_so => unreachable!("it never returns"),
         };
-        if job.is_workflow {
+
+        // A command without steps may leave processes behind.
+        if !matches!(&ended, Ok(Ok(end)) if !end.is_workflow()) {
             dir.set(Marker::Ended, true);
-        }
-        if job.is_workflow || ended.is_err() {
             child.end(if matches!(ended, Err(None)) { SHUTDOWN_GRACE } else { LOST_GRACE }).await;
             if dir.has(Marker::Released) {
                 self.observe(&self.released());
@@ -232,14 +222,14 @@ impl AttemptContext {
             }
         }
         match ended {
-            Ok(Ok((status, calls))) => self.on_end(&job, status, calls, streams, arguments).await,
+            Ok(Ok(end)) => self.on_end(workflow, history, end, streams, arguments).await,
             Ok(Err(error)) => {
                 let error = format!("can't wait for the command: {error}");
                 self.settle(Settlement::fail(error), None, SETTLE_TIMEOUT).await;
                 HostHealthVerdict::Nothing
             }
             Err(why) => {
-                if job.is_workflow && why.is_none() {
+                if why.is_none() {
                     drop(timeout(SHUTDOWN_GRACE, Box::pin(workflow.flush())).await);
                 }
                 self.on_stopped(why, false).await
@@ -288,12 +278,7 @@ impl AttemptContext {
 
     /// Ends an attempt whose work was stopped: because the job is lost, or with `None` because the worker ends.
     async fn on_stopped(&self, why: Option<Lost>, is_unstarted: bool) -> HostHealthVerdict {
-        let query = SavedQuery {
-            token: Some(self.work.token),
-            name: None,
-            workflow: false,
-            messages: false,
-        };
+        let query = SavedQuery { token: Some(self.work.token), ..SavedQuery::default() };
         if why == Some(Lost::Taken)
             && let Ok(Err(refusal)) =
                 timeout(ENDED_AS_TIMEOUT, self.client.saved(&self.work.work_id, &query)).await
@@ -333,31 +318,16 @@ impl AttemptContext {
         Child::start(program, arguments, &variables, StdioMode::Pipes)
     }
 
-    /// Reports how a command has ended. It has no status if it is a workflow that asked to be stopped.
+    /// Reports how a command has ended.
     async fn on_end(
         &self,
-        job: &ScriptJob<'_>,
-        status: Option<ExitStatus>,
-        mut calls: WorkflowCalls,
+        workflow: WorkflowRun<'_>,
+        history: History,
+        end: ScriptEnd,
         streams: StdioTasks,
         arguments: &[OsString],
     ) -> HostHealthVerdict {
-        let (code, status) = (status.and_then(|it| it.code()), status.unwrap_or_default());
-        if !status.success() && !job.is_workflow {
-            drop(
-                self.unless_stopped(timeout(RUNNING_STEPS_TIMEOUT, job.local.until_no_steps()))
-                    .await,
-            );
-        }
-        if job.is_workflow && (code == Some(0) || calls.restart.is_some()) {
-            let warning = timeout(OUTPUT_TIMEOUT, Box::pin(WorkflowRun(job).uncalled_warning()));
-            if let Ok(Some(warning)) = warning.await {
-                streams.log(&format!("warning: the job {warning}\n"));
-                let (work, warning) =
-                    (Arc::clone(&self.work), self.options.secrets.masked(&warning));
-                self.observe(&WorkerEvent::Warning { work, warning });
-            }
-        }
+        let (code, status) = (end.status.and_then(|it| it.code()), end.status.unwrap_or_default());
         let both = Arc::clone(&streams.both);
         let (found, output, stderr) = streams.end().await;
         let log = both.lock().expect("nothing panics while it is locked").end();
@@ -366,10 +336,10 @@ impl AttemptContext {
         let payload = self.work.payload.get();
         let local_failure = LocalFailure::of_end(status, &stderr, arguments, payload);
         if let Some(local_failure) = local_failure
-            && !calls.has_error(code)
+            && !end.calls.has_error(code)
             && self.record.may_be_local(&self.work.work_id)
-            && (!job.is_workflow
-                || self.unless_stopped(Box::pin(WorkflowRun(job).flush())).await == Ok(true))
+            && (!end.is_workflow()
+                || self.unless_stopped(Box::pin(workflow.flush())).await == Ok(true))
         {
             return self.release(local_failure, false).await;
         }
@@ -379,16 +349,41 @@ impl AttemptContext {
             let remark = Diagnostics::of_log(&log);
             drop(timeout(OUTPUT_TIMEOUT, remark.leave(&self.client, &self.work)).await);
         }
-        let mut settlement = Settlement::of(status, found, [&output, &stderr, &log]);
-        if job.is_workflow {
-            calls.mask(&self.options.secrets);
-            settlement = tokio::select! {
-                biased;
-                settlement = Box::pin(WorkflowRun(job).settlement(code, calls, settlement)) => settlement,
-                () = last_moment(self.settle_by.clone()) => return self.on_stopped(None, false).await,
-            };
+
+        let plain = Settlement::of(status, found, [&output, &stderr, &log]);
+        let settlement = tokio::select! {
+            biased;
+            settlement = Box::pin(self.script_settlement(workflow, history, end, plain)) => settlement,
+            () = last_moment(self.settle_by.clone()) => return self.on_stopped(None, false).await,
+        };
+        match settlement {
+            Some(settlement) => self.settle_and_claim(settlement).await,
+            None => HostHealthVerdict::Worked { next: None },
         }
-        self.settle_and_claim(settlement).await
+    }
+
+    /// Applies the rules of workflows to `plain`. `None` if the servers have stopped the job.
+    async fn script_settlement(
+        &self,
+        workflow: WorkflowRun<'_>,
+        history: History,
+        mut end: ScriptEnd,
+        plain: Settlement,
+    ) -> Option<Settlement> {
+        match workflow.check_path(history, &end).await {
+            Ok(None) if end.is_workflow() => {
+                end.calls.mask(&self.options.secrets);
+                let code = end.status.and_then(|it| it.code());
+                Some(workflow.settlement(code, end.calls, plain).await)
+            }
+            Ok(None) => Some(plain),
+            Ok(Some(reason)) => {
+                let reason = self.options.secrets.masked(&reason);
+                self.observe(&WorkerEvent::Stopped { work: Arc::clone(&self.work), reason });
+                None
+            }
+            Err(release) => Some(release),
+        }
     }
 
     /// Reports the outcome of work that was done, and claims the worker's next job if the worker allows that.

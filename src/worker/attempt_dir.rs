@@ -33,10 +33,8 @@ pub enum Marker {
     StopRequested,
     /// The worker only waits for running steps, and then ends the attempt.
     ScriptOver,
-    /// The last call of an ordinary script was a step that succeeded.
-    AfterStep,
-    /// The same for a step that failed.
-    StepFailed,
+    /// The script has saved a checkpoint, and so can't be a workflow.
+    Checkpointed,
 }
 
 impl Marker {
@@ -49,8 +47,7 @@ impl Marker {
             Self::Ended => "ended",
             Self::StopRequested => "stop-requested",
             Self::ScriptOver => "script-over",
-            Self::AfterStep => "after-step",
-            Self::StepFailed => "failed-step",
+            Self::Checkpointed => "checkpointed",
         }
     }
 }
@@ -73,7 +70,7 @@ impl AttemptDir {
     pub const KEEP_JOB_VARIABLE: &str = "QUORATE_KEEP_JOB";
     /// The variable with the number of steps that a process is inside of.
     pub const IN_STEP_VARIABLE: &str = "QUORATE_IN_STEP";
-    /// The variable that is set if the script is a workflow.
+    /// The variable that is set if the worker applies the rules of workflows. Workers of 0.7 did that only on request.
     pub const WORKFLOW_VARIABLE: &str = "QUORATE_WORKFLOW";
 
     /// Chooses the directory for a new attempt. Dropping the result removes it.
@@ -99,7 +96,7 @@ impl AttemptDir {
             (Self::VARIABLE, self.path.display().to_string()),
             (Self::KEEP_JOB_VARIABLE, if keeps_job { "1" } else { "" }.to_owned()),
             (Self::IN_STEP_VARIABLE, String::new()),
-            (Self::WORKFLOW_VARIABLE, String::new()),
+            (Self::WORKFLOW_VARIABLE, "1".to_owned()),
         ]
     }
 
@@ -117,7 +114,8 @@ impl AttemptDir {
     }
 
     /// The same directory, which dropping the result doesn't remove.
-    pub(super) fn shared(&self) -> Self {
+    #[must_use]
+    pub fn shared(&self) -> Self {
         Self { path: self.path.clone(), is_owner: false }
     }
 
@@ -150,7 +148,7 @@ impl AttemptDir {
     }
 
     /// Waits until the script has announced one of these markers.
-    pub(super) async fn announced(&self, markers: &[Marker]) {
+    pub async fn announced(&self, markers: &[Marker]) {
         let Ok(mut wake_ups) = signal(SignalKind::from_raw(WAKE_UP.as_raw())) else {
             return pending().await;
         };

@@ -86,8 +86,6 @@ pub struct WorkerOptions {
     pub secrets: Secrets,
     /// Whether to send the output of commands to the servers.
     pub sends_logs: bool,
-    /// Whether the command is a workflow.
-    pub is_workflow: bool,
     /// Whether the worker ends once no job is ready and none runs.
     pub is_burst: bool,
     /// The command or the endpoint that does the jobs.
@@ -184,12 +182,12 @@ pub enum WorkerEvent {
         /// The reason.
         why: Lost,
     },
-    /// A job's command may be wrong, although it has succeeded.
-    Warning {
+    /// The servers have stopped a job whose command has succeeded.
+    Stopped {
         /// The job.
         work: Arc<GrantedWork>,
-        /// What the job does, as the rest of a sentence.
-        warning: String,
+        /// The servers' explanation.
+        reason: String,
     },
     /// This machine could not run a job. The job was released, and the attempt doesn't count.
     LocalFailure {
@@ -710,7 +708,6 @@ mod tests {
             servers: vec![],
             secrets: Secrets::default(),
             sends_logs: false,
-            is_workflow: false,
             is_burst: false,
             handler,
         };

@@ -72,14 +72,6 @@ impl StdioTasks {
         self.both.lock().expect("nothing panics while it is locked").end()
     }
 
-    /// Adds the worker's own text to the job's log.
-    pub(super) fn log(&self, text: &str) {
-        let stderr = self.stderr.inspector.lock().expect("nothing panics while it is locked");
-        if let Some(log) = &stderr.log {
-            log.take(text.as_bytes());
-        }
-    }
-
     /// The result in the command's stdout, and the ends of its stdout and its stderr.
     pub(super) async fn end(self) -> (ScanResult, String, String) {
         let Self { feed, stdout, stderr, .. } = self;

@@ -25,7 +25,7 @@ gather() { queue gather "$@" --queue kids --file -; }"#;
 
 /// Starts a worker with one slot for parents and children.
 fn workflow(user: &User, flags: &[&str], script: &str) -> WorkerProcess {
-    let flags = [&["--workflow", "--slots", "1"], flags].concat();
+    let flags = [&["--slots", "1"], flags].concat();
     worker(user, &flags, &format!("{CHILD}\n{script}"))
 }
 
@@ -191,12 +191,13 @@ fn a_retry_keeps_a_failure_that_the_parent_has_compensated() {
     let (user, _server) = user_and_server();
     queue(&user, "add --id j --max-attempts 1");
     let _worker = workflow(&user, &[], "items 0 | gather parts || { step R; exit 7; }");
-    assert!(job_when(&user, "failed")["error"].to_string().contains("--only parts"));
+    assert!(!job_when(&user, "failed")["error"].to_string().contains("--only"));
     user.write("fixed", "");
     queue(&user, "retry j");
     job_when(&user, "failed");
     assert_eq!(read(&user, "ran"), "0R");
-    queue(&user, "retry j --only parts");
+    assert!(run(&user, "retry j --only parts").stderr(4).contains("began: R."));
+    queue(&user, "retry j --only parts --force");
     job_when(&user, "completed");
     assert_eq!(read(&user, "ran"), "0R0");
 }
@@ -297,7 +298,7 @@ fn a_parent_with_more_children_than_their_queue_holds_is_released_between_pages(
 
 #[test]
 #[ignore = "slow"]
-fn a_postponed_workflow_is_released_without_starting() {
+fn a_postponed_workflow_is_released_before_its_first_step() {
     let (user, server) = user_and_server();
     queue(&user, "add --id j");
     let mut saved = json!({"work_id": "j", "steps": {}, "waits": {}, "checkpoint": null, "number": 0, "rev": 1});
@@ -305,7 +306,7 @@ fn a_postponed_workflow_is_released_without_starting() {
     let address = responding_proxy(&server, move |request| {
         request.starts_with("GET /work/saved").then(|| (200, saved.clone()))
     });
-    let _worker = workflow(&user, &["--addr", &address], "touch ran");
+    let _worker = workflow(&user, &["--addr", &address], "step a");
     let job = job_when(&user, "scheduled");
     assert!(job["ready_in_ms"].as_u64() > Some(500_000) && !user.path("ran").exists(), "{job}");
     assert!(job["attempts"].to_string().contains("short of space"), "{job}");

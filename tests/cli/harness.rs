@@ -216,6 +216,19 @@ impl Server {
         lines.map(|line| line.rsplit_once(' ').unwrap().1.parse::<u64>().unwrap()).sum()
     }
 
+    /// Makes a request for which the command line has no command. It must succeed.
+    #[track_caller]
+    pub(crate) fn post(&self, path: &str, body: &serde_json::Value) {
+        let mut stream = TcpStream::connect(("127.0.0.1", self.port)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        let body = body.to_string();
+        let head =
+            format!("Host: localhost\r\nConnection: close\r\nContent-Length: {}", body.len());
+        write!(stream, "POST {path} HTTP/1.1\r\n{head}\r\n\r\n{body}").unwrap();
+        let response = std::io::read_to_string(stream).unwrap();
+        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+    }
+
     /// Asks it to end, and waits until it has.
     #[track_caller]
     pub(crate) fn terminate(self) -> Option<i32> {

@@ -15,6 +15,7 @@ mod closed;
 mod config;
 mod containers;
 mod dashboard;
+mod deploys;
 mod dev;
 mod events;
 mod flow;

@@ -148,7 +148,6 @@ fn every_format_is_taken_by_every_verb() {
         for words in [
             &["get", format][..],
             &["why", format],
-            &["signal", format, "go"],
             &["send", format, "news"],
             &["list"],
             &["queues"],
@@ -245,9 +244,11 @@ fn every_format_is_taken_by_every_verb() {
     let endless = ["dev", "dashboard"];
     // They print a job's own values: `tests/cli/steps.rs`.
     asked.extend(
-        ["step", "checkpoint", "sleep", "wait-for", "receive", "gather", "continue-as-new"]
+        ["step", "checkpoint", "sleep", "receive", "gather", "continue-as-new", "changed"]
             .map(str::to_owned),
     );
+    // It needs a sleeping job: `tests/cli/steps.rs`.
+    asked.extend(["wake".to_owned()]);
     // It needs PostgreSQL: `clients/python/tests/test_outbox.py`.
     asked.extend(["outbox".to_owned()]);
     asked.extend([&others[..], &of_clusters, &endless].concat().into_iter().map(str::to_owned));

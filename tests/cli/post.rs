@@ -26,7 +26,7 @@ use self::receiver::{Receiver, Reply, Request, bytes};
 use crate::{
     clients::user_and_server,
     closed::ClosedServer,
-    harness::{TIMEOUT, User, signal, two_ports, until},
+    harness::{Server, TIMEOUT, User, signal, two_ports, until},
     worker::WorkerProcess,
 };
 
@@ -86,10 +86,7 @@ fn count(user: &User, state: &str) -> String {
 }
 
 /// A user, an open server that must be kept, a receiver, and a worker with these flags.
-fn site(
-    script: fn(&Request) -> Reply,
-    words: &[&str],
-) -> (User, impl Sized, Receiver, WorkerProcess) {
+fn site(script: fn(&Request) -> Reply, words: &[&str]) -> (User, Server, Receiver, WorkerProcess) {
     let ((user, server), port) = (user_and_server(), two_ports());
     let receiver = Receiver::start(port, None, script);
     let worker = worker(&user, &format!("http://127.0.0.1:{port}/jobs"), words);
@@ -159,17 +156,16 @@ fn a_receiver_that_waits_ends_its_attempt_normally_and_gets_the_job_again() {
         assert!(until(TIMEOUT, || HAS_WAITED.load(Ordering::Relaxed)));
         Reply::of(200, "", "")
     };
-    let (user, _server, _receiver, _worker) = site(reply, &[]);
+    let (user, server, _receiver, _worker) = site(reply, &[]);
     add(&user, "j", &[]);
-    let token = settled(&user, "j", "started")["token"].to_string();
-    let mut wait = user.command(&["wait-for", "go"]);
-    let _wait = WorkerProcess {
-        child: Some(wait.env("QUEUE_WORK_ID", "j").env("QUEUE_TOKEN", token).spawn().unwrap()),
-    };
+    let token = &settled(&user, "j", "started")["token"];
+    let wait =
+        json!({"work_id": "j", "token": token, "name": "go", "workflow": true, "topics": ["go"]});
+    server.post("/work/wait", &wait);
     assert!(until(TIMEOUT, || get(&user, "j")["state"] == "scheduled"));
     HAS_WAITED.store(true, Ordering::Relaxed);
     assert_eq!(standing(&settled(&user, "j", "released")), ("scheduled", 0));
-    user.queue(&["signal", "j", "go"]).with_code(0);
+    user.queue(&["send", "j", "go"]).with_code(0);
     assert_eq!(standing(&settled(&user, "j", "completed")), ("completed", 1));
 }
 

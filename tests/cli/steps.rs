@@ -1,4 +1,4 @@
-//! Scripts that resume: `queue step`, `checkpoint`, `sleep`, `wait-for`, `signal`, and `retry --fresh` and `--from`.
+//! Scripts that resume: `queue step`, `checkpoint`, `sleep`, `receive`, `wake`, and `retry --fresh` and `--from`.
 
 use std::{
     fs,
@@ -18,12 +18,13 @@ use serde_json::{Value, json};
 use crate::{
     clients::user_and_server,
     closed::ClosedServer,
-    harness::{Server, TIMEOUT, User, finish, signal, two_ports, until},
+    harness::{Server, TIMEOUT, User, has_ended, signal, two_ports, until},
     worker::WorkerProcess,
+    workflows::until_shown,
 };
 
 /// The script with `queue` in its path, and `step NAME` for a step that appends its name to the file `ran`.
-fn with_prelude(script: &str) -> String {
+pub(crate) fn with_prelude(script: &str) -> String {
     let folder = Path::new(env!("CARGO_BIN_EXE_queue")).parent().unwrap().display();
     format!(
         "PATH={folder}:$PATH; step() {{ queue step $1 -- sh -c \"printf $1 >> ran\"; }}\n{script}"
@@ -88,19 +89,25 @@ fn a_script_resumes_after_its_waits_on_a_closed_cluster() {
     user.set("QUEUE_OUTPUT", "table");
     queue(&user, "add --id j --max-attempts 1");
     let script = r#"step a
-        [ -n "$(queue checkpoint)" ] || queue checkpoint --set '{"at": 1}'
-        verdict=$(queue wait-for 'ok & go')
-        step b; queue sleep nap 50ms; queue wait-for never --max 50ms
-        echo "[$?, $verdict, $(queue checkpoint)]""#;
-    let worker = worker(&user, &["--slots", "2", "--access-token-file", &token], script);
+        verdict=$(queue receive 'ok & go' --topic 'ok & go')
+        step b; queue sleep nap 1h; queue receive never --topic t --max 50ms
+        echo "[$?, $verdict]""#;
+    let flags = ["--workflow", "--slots", "2", "--access-token-file", &token];
+    let worker = worker(&user, &flags, script);
     until_written(&user, "log", "job j released");
     let shown = queue(&user, "get j");
-    for line in ["a: 2 bytes", "ok & go: waiting for the signal\n", r#"1: {"at": 1}"#] {
+    for line in ["a: 2 bytes", "ok & go: waiting for a message (ok & go)\n"] {
         assert!(shown.contains(line) && !shown.contains("ready"), "{line}: {shown}");
     }
-    user.queue(&["signal", "j", "ok & go", "--value", "-7"]).with_code(0);
-    user.queue(&["signal", "j", "ok & go", "--value", "8"]).stderr(4);
-    assert_eq!(job_when(&user, "completed")["result"], json!([10, -7, {"at": 1}]));
+    assert!(user.queue(&["wake", "j"]).stderr(4).contains("isn't sleeping"));
+    let removed = user.queue(&["signal", "j", "go", "--value", "-7"]).stderr(2);
+    assert!(removed.contains("`queue send j go`") && removed.contains("`queue wake j go`"));
+
+    user.queue(&["send", "j", "ok & go", "--value", "-7"]).with_code(0);
+    until_shown(&user, "nap: sleeping");
+    assert_eq!(queue(&user, "wake j -o plain"), "woken");
+    let result = json!([10, {"topic": "ok & go", "value": -7}]);
+    assert_eq!(job_when(&user, "completed")["result"], result);
     worker.terminate().with_code(0);
     let log = read(&user, "log");
     assert!(!log.contains("lost") && !log.contains("could not"), "{log}");
@@ -110,30 +117,90 @@ fn a_script_resumes_after_its_waits_on_a_closed_cluster() {
 
 #[test]
 #[ignore = "slow"]
-fn a_step_replays_its_bytes_and_saves_no_failure() {
-    let (mut user, _server) = user_and_server();
-    assert!(user.queue(&["step", "s", "--", "true"]).stderr(2).contains("inside a job"));
-    enter_job(&mut user);
-    assert_eq!(
-        user.queue(&["step", "0", "--", "sh", "-c", "echo no; exit 42"]).with_code(42),
-        "no"
-    );
-    user.queue(&["step", "0", "--", "./missing"]).stderr(127);
-    for (name, bytes) in
-        [&b""[..], b" a\0\r\n\n", b"\xff\xfe", &vec![1; 100_000]].iter().enumerate()
-    {
-        fs::write(user.path("in"), bytes).unwrap();
-        for program in ["cat", "false"] {
-            let mut step = user.command(&["step", &name.to_string(), "--", program, "in"]);
-            finish(step.stdout(fs::File::create(user.path("out")).unwrap()).spawn().unwrap())
-                .with_code(0);
-            assert!(fs::read(user.path("out")).unwrap() == *bytes, "{name} {program}");
+fn a_step_replays_its_bytes() {
+    let (user, _server) = user_and_server();
+    let outputs = [&b""[..], b" a\0\r\n\n", b"\xff\xfe", &vec![1; 100_000]];
+    for (name, bytes) in outputs.iter().enumerate() {
+        fs::write(user.path(&format!("in{name}")), bytes).unwrap();
+    }
+    queue(&user, "add --id j");
+    let script = "run=replay program=false; mkdir once && run=first program=cat
+        for i in 0 1 2 3; do queue step $i -- $program in$i > $run$i || exit; done
+        queue sleep nap 1h";
+    let _worker = worker(&user, &[], script);
+    job_when(&user, "scheduled");
+    queue(&user, "wake j nap");
+    job_when(&user, "completed");
+    for (name, bytes) in outputs.iter().enumerate() {
+        for run in ["first", "replay"] {
+            assert!(fs::read(user.path(&format!("{run}{name}"))).unwrap() == *bytes, "{run}{name}");
         }
     }
-    user.queue(&["step", "large", "--", "seq", "100000"]).stderr(1);
-    assert!(job_when(&user, "failed")["error"].to_string().contains("262144"));
-    user.queue(&["step", "stale", "--", "touch", "ran"]).stderr(4);
-    assert!(!user.path("ran").exists());
+}
+
+#[test]
+#[ignore = "slow"]
+fn without_a_worker_a_step_or_a_wait_fails_the_job_but_a_checkpoint_works() {
+    for (line, error) in [
+        ("step a -- touch ran", "`queue worker`"),
+        ("sleep a 1s", "`queue worker`"),
+        ("wait-for a", "queue receive a --topic a"),
+    ] {
+        let (mut user, _server) = user_and_server();
+        let words: Vec<_> = line.split(' ').collect();
+        user.queue(&words).stderr(2);
+        enter_job(&mut user);
+        queue(&user, "checkpoint --set 7");
+        assert_eq!(queue(&user, "checkpoint"), "7");
+        assert!(user.queue(&words).stderr(2).contains(error));
+        assert!(job_when(&user, "failed")["error"].to_string().contains(error));
+        assert!(!user.path("ran").exists());
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_script_resumes_from_its_checkpoint_and_handles_a_failed_save_itself() {
+    let (user, server) = user_and_server();
+    add(&user, "j", 0, ());
+    let script = r#"at=$(queue checkpoint)
+        [ -n "$at" ] || { queue checkpoint --set '{"at": 1}'; exit 1; }
+        queue checkpoint --set '{'; echo "[$?, $at]""#;
+    let _worker = worker(&user, &[], script);
+    assert_eq!(job_when(&user, "completed")["result"], json!([2, {"at": 1}]));
+    assert_eq!(requests(&server, "POST", "/work/proceed"), 0);
+}
+
+pub(crate) fn requests(server: &Server, method: &str, route: &str) -> u64 {
+    server.metric("queue_http_requests_total", &format!(r#"{{method="{method}",route="{route}"#))
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_script_without_steps_needs_no_requests_or_files_and_may_leave_a_process() {
+    let (mut user, server) = user_and_server();
+    user.set("TMPDIR", &user.write("no-folder", ""));
+    queue(&user, "add --id j");
+    let script = "(while [ -e no-folder ]; do sleep 0.05; done) > /dev/null 2>&1 & echo [$!, $QUEUE_RESTARTS]";
+    let _worker = worker(&user, &[], script);
+    let result = &job_when(&user, "completed")["result"];
+    assert!(!has_ended(&result[0].to_string()) && result[1] == 0, "{result}");
+    assert_eq!(
+        requests(&server, "GET", "/work/saved") + requests(&server, "POST", "/work/proceed"),
+        0
+    );
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_workflow_is_released_if_its_worker_has_no_writable_folder() {
+    let (mut user, _server) = user_and_server();
+    user.set("TMPDIR", &user.write("no-folder", ""));
+    queue(&user, "add --id j --max-attempts 1");
+    let _worker = worker(&user, &[], "step a; touch past");
+    until_written(&user, "log", "job j released");
+    assert!(job_when(&user, "scheduled")["attempts"].to_string().contains("writable TMPDIR"));
+    assert!(!user.path("ran").exists() && !user.path("past").exists());
 }
 
 #[test]
@@ -161,7 +228,7 @@ fn a_wait_lets_running_steps_finish_and_no_trap_gets_past_it() {
     queue(&user, "add --id j");
     let script = "trap : TERM; mkfifo begun
         queue step slow -- sh -c 'echo > begun; sleep 0.3' & cat begun
-        queue wait-for go; touch past";
+        queue receive go --topic go; touch past";
     let _worker = worker(&user, &[], script);
     until_written(&user, "log", "job j released");
     assert_eq!(job_when(&user, "scheduled")["saved"]["steps"][0]["name"], "slow");
@@ -175,7 +242,8 @@ fn a_draining_worker_releases_a_job_at_its_next_step_or_checkpoint() {
     {
         let (user, _server) = user_and_server();
         queue(&user, "add --id j");
-        let script = format!("step a; for i in $(seq 900); do {call} || exit; sleep 0.05; done");
+        let script =
+            format!("echo a > ran; for i in $(seq 900); do {call} || exit; sleep 0.05; done");
         let worker = worker(&user, &["--drain", "1h"], &script);
         until_written(&user, "ran", "a");
         if by_signal {
@@ -282,23 +350,32 @@ fn in_a_shortage_a_script_runs_on_and_saves_before_it_is_released() {
     queue(&user, "add --id j");
     let script = format!(
         "set -e; QUEUE_ADDR={proxy}
-        queue sleep nap 50ms; step a; queue checkpoint --set 1; queue checkpoint --set 2; queue sleep kept 50ms; step b
-        queue checkpoint >> ran; queue wait-for go"
+        queue sleep nap 50ms; step a; queue sleep kept 50ms; step b; queue receive go --topic go"
     );
     let _worker = worker(&user, &[], &script);
-    until_written(&user, "ran", "ab2");
+    until_written(&user, "ran", "ab");
     until_written(&user, "log", "warning: not saved yet");
     assert_eq!(job_when(&user, "running")["saved"]["steps"], json!([]));
     fs::remove_file(user.path("short")).unwrap();
     let saved = &job_when(&user, "scheduled")["saved"];
-    assert_eq!(
-        json!([
-            saved["steps"][1]["name"],
-            saved["checkpoint"],
-            saved["waits"].to_string().matches("timed_out").count()
-        ]),
-        json!(["b", 2, 2])
+    assert_eq!(saved["steps"][1]["name"], "b");
+    assert_eq!(saved["waits"].to_string().matches("timed_out").count(), 2);
+}
+
+#[test]
+#[ignore = "slow"]
+fn in_a_shortage_a_script_keeps_its_last_checkpoint_and_a_crash_does_not_fail_it() {
+    let (user, server) = user_and_server();
+    let proxy = short_proxy(&user, &server);
+    add(&user, "j", 0, ());
+    let script = format!(
+        "set -e; QUEUE_ADDR={proxy}
+        queue checkpoint --set 1; queue checkpoint --set 2; queue checkpoint
+        ! mkdir crashed || kill -9 $$"
     );
+    let _worker = worker(&user, &[], &script);
+    assert_eq!(job_when(&user, "completed")["result"], 2);
+    assert!(read(&user, "log").contains("this may run again"));
 }
 
 #[tokio::test]
@@ -343,51 +420,39 @@ async fn a_rust_worker_reports_nothing_after_a_wait_or_a_restart() {
 
 #[test]
 #[ignore = "slow"]
-fn queue_run_waits_in_the_process_and_refuses_a_second_use_of_a_name() {
+fn queue_run_waits_and_retries_in_the_process_and_restarts() {
     let script = with_prelude(
-        "echo once; queue step a -- false; step a; step a; echo $?
-        queue sleep a 50ms; queue signal $QUEUE_WORK_ID go --value 5 > /dev/null & queue wait-for go",
+        "[ $QUEUE_RESTARTS = 0 ] || { step a; queue checkpoint; exit; }
+        echo once; queue step no -- false || step a
+        queue step flaky --max-attempts 2 -- sh -c '! mkdir flaky' || exit
+        queue sleep a 50ms
+        queue send $QUEUE_WORK_ID go --value 5 > /dev/null & queue receive go --topic go | jq .value
+        queue continue-as-new --state 6",
     );
     let user = User::new();
     let said = user.queue(&["run", "--data-dir", "data", "--", "sh", "-c", &script]);
-    assert_eq!((&*said.with_code(0), &*read(&user, "ran")), ("once\n2\n5", "a"));
+    assert_eq!((&*said.with_code(0), &*read(&user, "ran")), ("once\n5\n6", "aa"));
 }
 
 #[test]
 #[ignore = "slow"]
-fn a_wait_exits_with_9_if_nothing_stops_the_script() {
-    let (mut user, _server) = user_and_server();
-    enter_job(&mut user);
-    assert!(user.queue(&["wait-for", "go"]).stderr(9).contains("must exit"));
-}
-
-#[test]
-#[ignore = "slow"]
-fn a_script_gets_past_no_wait_that_fails_and_no_step_that_fails_the_job() {
-    for (script, error) in [
-        ("queue sleep a 0s; queue wait-for a", "already has a wait"),
-        ("queue wait-for a --timeout 9s", "--max"),
-        ("x=$(queue step a -- head -c 300000 /dev/zero)", "can't save"),
-        ("queue receive a --topic t", "--workflow"),
-    ] {
-        let (user, _server) = user_and_server();
-        queue(&user, "add --id j --max-attempts 1");
-        let _worker = worker(&user, &[], &format!("{script}; touch past"));
-        assert!(job_when(&user, "failed")["error"].to_string().contains(error));
-        until_written(&user, "log", "shows its error");
-        assert!(!user.path("past").exists());
-    }
-}
-
-#[test]
-#[ignore = "slow"]
-fn a_wait_inside_a_step_lets_other_steps_finish() {
+fn queue_run_stops_a_script_whose_call_has_no_outcome() {
     let (user, _server) = user_and_server();
-    queue(&user, "add --id j");
-    let script = "queue step slow -- sh -c 'touch begun; until queue get j -o json | grep -q approval; do sleep 0.05; done' &
-        until [ -e begun ]; do sleep 0.01; done; queue step outer -- queue wait-for approval";
-    let _worker = worker(&user, &[], script);
-    assert_eq!(job_when(&user, "scheduled")["saved"]["steps"][0]["name"], "slow");
+    for (script, code, error) in [
+        ("step a; step a; touch past", 2, "already has a step"),
+        ("queue wait-for go; touch past", 2, "queue receive"),
+        ("queue step a -- ./missing; touch past", 1, "cannot run"),
+        ("echo 1 | queue step a --max-attempts 2 -- grep 2; touch past", 1, "stdin is gone"),
+        ("queue step a -- sh -c 'exit 42'", 42, "exit code 42"),
+        (
+            "mkfifo begun; queue step a -- sh -c ': > begun; sleep 0.5' & cat begun",
+            1,
+            "`wait` for its background jobs",
+        ),
+    ] {
+        let said = user.queue(&["run", "--", "sh", "-c", &with_prelude(script)]).stderr(code);
+        assert!(said.contains(error) && !user.path("past").exists(), "{script}: {said}");
+    }
 }
 
 #[test]
@@ -396,10 +461,10 @@ fn a_steps_log_is_live_and_only_its_result_is_replayed() {
     let (user, _server) = user_and_server();
     queue(&user, "add --id j");
     let script = r#"queue step a -- sh -c 'echo epoch; until queue logs j | grep -q epoch; do sleep 0.1; done
-        echo "[$PYTHONUNBUFFERED]"; yes word | head -999'; queue wait-for go > /dev/null"#;
+        echo "[$PYTHONUNBUFFERED]"; yes word | head -999'; queue receive go --topic go > /dev/null"#;
     let _worker = worker(&user, &[], script);
     assert_eq!(job_when(&user, "scheduled")["saved"]["steps"][0]["bytes"], r#""[1]\n""#.len());
-    queue(&user, "signal j go");
+    queue(&user, "send j go");
     assert_eq!(job_when(&user, "completed")["result"], json!([1]));
 }
 
@@ -426,43 +491,25 @@ fn a_kill_after_progress_is_free() {
 
 #[test]
 #[ignore = "slow"]
-fn a_drain_does_not_separate_a_checkpoint_from_its_sleep() {
-    let (user, _server) = user_and_server();
-    queue(&user, "add --id j");
-    let script = r#"queue step a -- sh -c "kill $PPID; until grep -q 'no new' log; do sleep 0.02; done"
-        queue checkpoint --set 1; queue sleep month 30d"#;
-    let _worker = worker(&user, &[], script);
-    assert_eq!(job_when(&user, "scheduled")["saved"]["waiting_for"], "month");
-}
-
-#[test]
-#[ignore = "slow"]
-fn a_failure_waits_for_running_steps_and_a_handled_error_warns() {
+fn a_failure_waits_for_running_steps() {
     let (user, _server) = user_and_server();
     queue(&user, "add --id j --max-attempts 1");
-    let script = "queue step a -- false; mkfifo begun
-        queue step slow -- sh -c 'echo > begun; sleep 0.3' > warned 2>&1 & cat begun; exit 1";
+    let script = "mkfifo begun
+        queue step slow -- sh -c 'echo > begun; sleep 0.3' & cat begun; exit 1";
     let _worker = worker(&user, &[], script);
     assert_eq!(job_when(&user, "failed")["saved"]["steps"][0]["name"], "slow");
-    assert!(read(&user, "warned").contains("--workflow"));
 }
 
 #[test]
 #[ignore = "slow"]
-fn a_retry_warns_of_the_signals_and_the_checkpoint_that_it_discards() {
+fn a_retry_warns_of_the_checkpoint_that_it_discards() {
     let (mut user, _server) = user_and_server();
     enter_job(&mut user);
-    for line in ["signal j early", "step a -- true", "checkpoint --set 1", "signal j late"] {
-        queue(&user, line);
-    }
-    for (flag, expected) in [("--from=a", [false, true, true]), ("--fresh", [true, false, false])] {
+    queue(&user, "checkpoint --set 1");
+    for is_warned in [true, false] {
         queue(&user, "cancel j");
-        let warnings = user.queue(&["retry", "j", flag]).stderr;
-        assert_eq!(
-            ["early", "late", "checkpoint"].map(|it| warnings.contains(it)),
-            expected,
-            "{warnings}"
-        );
+        let warnings = user.queue(&["retry", "j", "--fresh"]).stderr;
+        assert_eq!(warnings.contains("checkpoint"), is_warned, "{warnings}");
     }
 }
 

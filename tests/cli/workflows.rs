@@ -1,4 +1,4 @@
-//! Scripts under `queue worker --workflow`, written as users write them.
+//! Scripts under `queue worker`, written as users write them.
 
 use std::fs;
 
@@ -26,20 +26,20 @@ fn user_with_job() -> (User, Server) {
 }
 
 fn workflow(user: &User, script: &str) -> WorkerProcess {
-    worker(user, &["--workflow"], &format!("{FAILING}\n{script}"))
+    worker(user, &[], &format!("{FAILING}\n{script}"))
 }
 
 #[track_caller]
-fn until_shown(user: &User, text: &str) {
+pub(crate) fn until_shown(user: &User, text: &str) {
     let shown = || queue(user, "get j -o table");
     assert!(until(TIMEOUT, || shown().contains(text)), "{}\n{}", shown(), read(user, "log"));
 }
 
 #[test]
-fn a_refunded_order_ships_only_if_the_operator_names_the_step() {
+fn a_refunded_order_ships_only_if_the_operator_forces_it() {
     let (user, _server) = user_with_job();
     let _worker = workflow(&user, "step C || exit; failing S || { code=$?; step R; exit $code; }");
-    assert!(job_when(&user, "failed")["error"].to_string().contains("queue retry j --only S"));
+    assert!(!job_when(&user, "failed")["error"].to_string().contains("queue retry"));
     until_shown(
         &user,
         "S: attempt 2, a retry replays this error: ExitCode: exit code 42: no stock",
@@ -48,24 +48,26 @@ fn a_refunded_order_ships_only_if_the_operator_names_the_step() {
     queue(&user, "retry j");
     job_when(&user, "failed");
     assert_eq!(read(&user, "ran"), "CSSR");
-    queue(&user, "retry j --from S");
+    for flag in ["--only=S", "--from=S", "--fresh"] {
+        let refusal = user.queue(&["retry", "j", flag]).stderr(4);
+        assert!(refusal.contains("began: R."), "{refusal}");
+    }
+    queue(&user, "retry j --from S --force");
     job_when(&user, "completed");
     assert_eq!(read(&user, "ran"), "CSSRS");
 }
 
 #[test]
-fn retry_only_repeats_one_step_and_the_changed_path_warns() {
+fn retry_only_repeats_one_step_and_the_job_may_skip_what_followed_it() {
     let (user, _server) = user_with_job();
     let script = "failing A --max-attempts 1 || { code=$?; step alert; }; step B; exit $code";
     let _worker = workflow(&user, script);
     job_when(&user, "failed");
     assert!(user.queue(&["retry", "j", "--only", "B"]).stderr(2).contains("failed step"));
     user.write("fixed", "");
-    queue(&user, "retry j --only A");
+    queue(&user, "retry j --only A --force");
     job_when(&user, "completed");
     assert_eq!(read(&user, "ran"), "AalertBA");
-    let warning = "ends without calling its saved steps alert";
-    assert!(queue(&user, "logs j").contains(warning) && read(&user, "log").contains(warning));
 }
 
 #[test]
@@ -149,7 +151,13 @@ fn only_a_saved_error_reaches_the_script() {
         ("queue stpe a -- true", "stpe", 1),
         ("step a; step a", "already has a step", 1),
         ("queue step a -- queue sleep b 1s", "inside a step", 1),
-        ("queue checkpoint --set 1", "continue-as-new", 1),
+        ("step a; queue checkpoint --set 1", "continue-as-new", 1),
+        ("queue checkpoint --set 1; step a", "continue-as-new", 1),
+        ("queue checkpoint --set 1; queue continue-as-new", "can't use both", 1),
+        ("queue wait-for go --max 1d", "queue receive go --topic go", 1),
+        ("queue receive a --topic a --timeout 9s", "--max", 1),
+        ("queue sleep a 0s; queue receive a --topic a", "already has a wait", 1),
+        ("queue changed $(seq 101)", "at most 100", 1),
         ("x=$(queue step a -- seq 99999)", "--no-result", 1),
         ("queue step a -- ./missing", "cannot run", 2),
         ("queue step a --config missing.toml -- true", "missing.toml", 2),
@@ -192,7 +200,8 @@ fn background_steps_save_before_the_job_fails_and_get_no_retry() {
 fn steps_continue_and_retry_beside_a_wait() {
     let (user, _server) = user_and_server();
     add(&user, "j", 1000, ());
-    let script = "queue wait-for go & step a; failing b; queue step c -- queue signal j go; wait";
+    let script =
+        "queue receive go --topic go & step a; failing b; queue step c -- queue send j go; wait";
     let _worker = workflow(&user, script);
     job_when(&user, "completed");
     assert_eq!(read(&user, "ran"), "abb");
@@ -217,7 +226,7 @@ fn a_retry_that_is_due_during_a_release_waits_for_the_next_run() {
     });
     let script = format!(
         "trap : TERM
-        {{ until [ -s pid ]; do sleep 0.02; done; queue wait-for go --addr {address}; }} &
+        {{ until [ -s pid ]; do sleep 0.02; done; queue receive go --topic go --addr {address}; }} &
         queue step a -- sh -c 'printf a >> ran; printf $PPID > pid; until [ -e waits ]; do sleep 0.02; done; exit 1'
         echo over > end; wait"
     );
@@ -240,7 +249,9 @@ fn a_step_that_is_killed_in_a_shutdown_saves_nothing() {
         let worker = workflow(&user, &script);
         until_written(&user, "ran", "a");
         signal(worker.child.as_ref().unwrap(), Signal::TERM);
-        assert!(job_when(&user, "pending")["saved"].is_null() && !user.path("past").exists());
+        let saved = &job_when(&user, "pending")["saved"];
+        assert!(saved["steps"] == json!([]) && saved["failed_steps"].is_null(), "{saved}");
+        assert!(!user.path("past").exists());
     }
 }
 
@@ -271,8 +282,8 @@ fn a_server_outlives_the_step_that_starts_it() {
 fn unsaved_outcomes_are_saved_before_a_release_or_else_fail_the_job() {
     let (user, server) = user_with_job();
     let script = "failing S --max-attempts 1 || step R; queue sleep nap 10ms
-        mkdir crashed && kill -9 $$; step z; queue wait-for go";
-    let flags = ["--workflow", "--addr", &short_proxy(&user, &server)];
+        mkdir crashed && kill -9 $$; step z; queue receive go --topic go";
+    let flags = ["--addr", &short_proxy(&user, &server)];
     let _worker = worker(&user, &flags, &format!("{FAILING}\n{script}"));
     assert_eq!(job_when(&user, "failed")["attempt"], 1);
     assert!(user.queue(&["retry", "--queue", "default"]).stderr(0).contains("unsaved steps"));
@@ -280,7 +291,7 @@ fn unsaved_outcomes_are_saved_before_a_release_or_else_fail_the_job() {
     until_shown(&user, "go: waiting");
     fs::remove_file(user.path("short")).unwrap();
     job_when(&user, "scheduled");
-    queue(&user, "signal j go");
+    queue(&user, "send j go");
     job_when(&user, "completed");
     assert_eq!(read(&user, "ran"), "SRSRz");
 }
@@ -289,10 +300,14 @@ fn unsaved_outcomes_are_saved_before_a_release_or_else_fail_the_job() {
 #[ignore = "slow"]
 fn a_workflow_does_not_start_if_its_steps_cannot_be_read() {
     let (user, server) = user_with_job();
+    let earlier = workflow(&user, "queue sleep nap 1h");
+    job_when(&user, "scheduled");
+    earlier.terminate().with_code(0);
+    queue(&user, "wake j");
     let address = proxy(&server, |request| {
         request.contains("workflow=true").then(|| ApiError::new(Code::Forbidden, "No."))
     });
-    let _worker = worker(&user, &["--workflow", "--addr", &address], "touch ran");
+    let _worker = worker(&user, &["--addr", &address], "touch ran");
     until_written(&user, "log", "can't read the job's saved steps");
     job_when(&user, "scheduled");
     assert!(!user.path("ran").exists());
@@ -306,9 +321,9 @@ fn a_retry_keeps_an_error_whose_empty_output_another_step_has_read() {
         queue step dump --max-attempts 1 -- sh -c 'cat begun; exit 42' | queue step upload -- sh -c ': > begun; cat'
         exit 42";
     let _worker = workflow(&user, script);
-    assert!(job_when(&user, "failed")["error"].to_string().contains("--only dump"));
+    assert_eq!(job_when(&user, "failed")["saved"]["failed_steps"][0]["reruns"], false);
     queue(&user, "retry j");
-    assert!(job_when(&user, "failed")["error"].to_string().contains("--only dump"));
+    assert_eq!(job_when(&user, "failed")["saved"]["failed_steps"][0]["reruns"], false);
 }
 
 #[test]
@@ -320,8 +335,7 @@ fn a_step_that_has_lost_its_input_fails_the_attempt_in_a_shortage() {
         let script = format!(
             "{before}; queue step b --max-attempts 2 -- sh -c 'cat >> ran; false' || step c"
         );
-        let _worker =
-            worker(&user, &["--workflow", "--addr", &short_proxy(&user, &server)], &script);
+        let _worker = worker(&user, &["--addr", &short_proxy(&user, &server)], &script);
         assert!(job_when(&user, "failed")["attempts"].to_string().contains("stdin is gone"));
         assert_eq!(read(&user, "ran"), ran);
     }
@@ -342,8 +356,8 @@ fn a_wait_keeps_the_job_while_another_branch_reads_the_state() {
         None
     });
     let script = format!(
-        "{{ queue checkpoint --addr {address}; queue step a -- queue signal j go; }} &
-        until [ -e reading ]; do sleep 0.02; done; queue wait-for go --addr {address}; wait"
+        "{{ queue checkpoint --addr {address}; queue step a -- queue send j go; }} &
+        until [ -e reading ]; do sleep 0.02; done; queue receive go --topic go --addr {address}; wait"
     );
     let _worker = workflow(&user, &script);
     job_when(&user, "completed");

@@ -33,7 +33,7 @@ impl Exit {
     pub const NOTHING_TO_CLAIM: Self = Self(8);
     /// The job was released, and its script must exit.
     pub const RELEASED: Self = Self(9);
-    /// The signal didn't come in time.
+    /// A message or a set of children didn't come in time.
     pub const WAIT_TIMED_OUT: Self = Self(10);
     /// Ctrl-C.
     pub const INTERRUPTED: Self = Self(130);

@@ -162,7 +162,13 @@ fn saved_pairs(saved: &SavedSummary, has_ended: bool, now_ms: u64) -> Vec<(&'sta
         .iter()
         .map(|it| format!("{}: {} bytes, {}", it.topic, it.bytes, dated(it.sent_at_ms, now_ms)));
     let counts = [("dropped messages", saved.dropped_messages), ("restarts", saved.restarts)];
-    latest("step", steps.collect())
+    let started = saved.started_steps.iter().map(|name| format!("{name}: no outcome is saved"));
+    let stopped = saved.stopped.iter().map(|stop| {
+        ("stopped", format!("since {}: {}", dated(stop.since_ms, now_ms), stop.reason).into())
+    });
+    stopped
+        .chain(latest("step", steps.collect()))
+        .chain(latest("started step", started.collect()))
         .chain(latest("failed step", failed.collect()))
         .chain(latest("wait", waits.collect()))
         .chain(latest("unread message", messages.collect()))
@@ -194,11 +200,10 @@ fn wait_in_a_line(wait: &WaitSummary, now_ms: u64) -> String {
     let status = match (wait.status, wait.sleep) {
         (WaitStatus::Waiting, _) if children.is_some() => "waiting for its children",
         (WaitStatus::Signalled, _) if children.is_some() => "finished",
-        (WaitStatus::Waiting, _) if topics.is_some() => "waiting for a message",
-        (WaitStatus::Signalled, _) if topics.is_some() => "received a message",
         (WaitStatus::Waiting, true) => "sleeping",
-        (WaitStatus::Waiting, false) => "waiting for the signal",
-        (WaitStatus::Signalled, _) => "signalled",
+        (WaitStatus::Waiting, false) => "waiting for a message",
+        (WaitStatus::Signalled, true) => "woken",
+        (WaitStatus::Signalled, false) => "received a message",
         (WaitStatus::TimedOut, true) => "slept",
         (WaitStatus::TimedOut, false) => "timed out",
     };

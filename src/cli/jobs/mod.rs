@@ -19,5 +19,5 @@ pub(crate) mod outbox;
 pub(crate) mod retry;
 pub(crate) mod schedule;
 pub(crate) mod send;
-pub(crate) mod signal;
+pub(crate) mod wake;
 pub(crate) mod why;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use clap::Args;
-use serde_json::json;
+use clap::{ArgGroup, Args};
+use serde_json::{Value, json};
 
 use super::bulk::{BulkOperation, JobLimitArgs};
 use crate::{
@@ -38,8 +38,8 @@ Without --all or --limit, it stops after 100 jobs. `queue errors` shows the erro
 Retrying a batch also retries its unsuccessful children. So does retrying a parent, unless it has
 acted on their failure.
 
-After a refund or another compensation, add a new job instead of using --only, --from or --fresh:
-the job would go on as if there had been none.";
+--only, --from and --fresh are refused if they would discard a failure after which the job has
+begun other steps. Those may be a compensation, such as a refund, so add a new job instead.";
 
 /// Run failed or other finished jobs again, with all their attempts.
 ///
@@ -49,6 +49,8 @@ the job would go on as if there had been none.";
     override_usage = "queue retry <ID>...\n       queue retry --queue <QUEUE>|--error <TEXT>|… [--all]"
 )]
 #[command(after_help = EXAMPLES, group = job_or_filter())]
+#[command(group = ArgGroup::new("discard").args(["fresh", "from", "only"]).multiple(true))]
+#[expect(clippy::struct_excessive_bools, reason = "they are the flags of the command")]
 pub(crate) struct RetryArgs {
     /// Id of the job.
     #[arg(value_name = "ID", value_parser = JobId::parse,
@@ -65,10 +67,10 @@ pub(crate) struct RetryArgs {
     /// Run the jobs without waiting for their dependencies, also those that an earlier retry left blocked.
     #[arg(long)]
     ignore_dependencies: bool,
-    /// Forget the job's steps, checkpoint, waits and signals, so that it starts over.
+    /// Forget the job's steps, checkpoint and waits, so that it starts over.
     #[arg(long, requires = "work_id", conflicts_with_all = ["more", "filter", "from"])]
     fresh: bool,
-    /// Forget this step, sleep or signal, and all that the job saved later.
+    /// Forget this step or wait, and all that the job saved later.
     #[arg(long, value_name = "NAME", value_parser = StepName::parse, requires = "work_id",
           conflicts_with_all = ["more", "filter"])]
     from: Option<StepName>,
@@ -76,6 +78,9 @@ pub(crate) struct RetryArgs {
     #[arg(long, value_name = "NAME", value_parser = StepName::parse, requires = "work_id",
           conflicts_with_all = ["more", "filter", "from", "fresh"])]
     only: Vec<StepName>,
+    /// With --only, --from or --fresh: discard a failure even if the job has acted on it. This can ship a refunded order.
+    #[arg(long, requires = "discard")]
+    force: bool,
     #[command(flatten)]
     which: FilterArgs,
     /// Select jobs in this state. With --ignore-dependencies, the default also includes blocked jobs.
@@ -98,7 +103,7 @@ impl RetryArgs {
                     fresh: self.fresh,
                     from: self.from,
                     only: self.only,
-                    force: false,
+                    force: self.force,
                     ignore_dependencies,
                     dry_run,
                     request_id: None,
@@ -143,7 +148,7 @@ async fn retry_once(session: &Session, request: RetryRequest) -> Result<Exit, Fa
     let before = get().await.and_then(|job| job.saved);
     let mut response = match session.client.retry(request.clone()).await {
         Ok(response) => response,
-        Err(error) => return Err(with_advice(session, &request.which, error.into()).await),
+        Err(error) => return Err(explained(session, &request.which, error).await),
     };
     if let (Retried::Jobs(asked), Some(skipped)) = (&request.which, response.value.skipped) {
         print_stderr(&BulkOperation::of_any_state(BulkDeed::Retry).skipped(skipped as u64));
@@ -167,8 +172,18 @@ async fn retry_once(session: &Session, request: RetryRequest) -> Result<Exit, Fa
     Ok(Exit::OK)
 }
 
-/// Adds the way out for a dead letter, which is waiting and so can't be retried.
-async fn with_advice(session: &Session, which: &Retried, failure: Failure) -> Failure {
+/// Adds the steps that may have compensated a failure, or the way out for a dead letter, which is waiting and so can't be
+/// retried.
+async fn explained(session: &Session, which: &Retried, error: ClientError) -> Failure {
+    let later_steps = later_steps(&error);
+    let failure = Failure::from(error);
+    if let Some(steps) = later_steps {
+        // The server's sentence names only the first few.
+        let is_listed = failure.message().contains(&steps);
+        let list = if is_listed { String::new() } else { format!("\nall later steps: {steps}") };
+        return failure.map_message(|message| format!("{message}{list}"));
+    }
+
     if let Retried::Job { work_id } = which
         && failure.is("wrong_state")
         && let Ok(got) = session.client.get(work_id, Duration::ZERO).await
@@ -180,12 +195,16 @@ async fn with_advice(session: &Session, which: &Retried, failure: Failure) -> Fa
     failure
 }
 
-/// Warns of the losses that running the job's steps again doesn't make up for.
+fn later_steps(error: &ClientError) -> Option<String> {
+    let ClientError::Api(error) = error else { return None };
+    let names = error.details.get("later_steps")?.as_array()?;
+    Some(names.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(", "))
+}
+
+/// Warns of a loss that running the job again doesn't make up for.
 fn warn_of_discarded(before: &SavedSummary, after: Option<&SavedSummary>) {
-    if after.is_some_and(|after| after.restarts != before.restarts) {
-        return;
-    }
-    if before.restarts.is_none() && after.map_or(0, |after| after.number) < before.number {
+    let has_restarted = before.restarts.or(after.and_then(|after| after.restarts)).is_some();
+    if !has_restarted && after.map_or(0, |after| after.number) < before.number {
         print_stderr("warning: this retry discards the job's checkpoint\n");
     }
 }
@@ -326,6 +345,7 @@ mod tests {
             &["a"][..],
             &["--error", "x", "--all"],
             &["a", "--dry-run"],
+            &["a", "--only", "s", "--force"],
             &["--queue", "q", "--all", "--dry-run"],
         ] {
             parse(good).unwrap();
@@ -335,6 +355,7 @@ mod tests {
             (&["a", "--queue", "q"], "cannot be used"),
             (&["a", "b", "--fresh"], "cannot be used"),
             (&["--queue", "q", "--from", "s"], "cannot be used"),
+            (&["a", "--force"], "--only"),
             (&["a", "--limit", "3"], "--limit"),
             (&["--queue", "q", "--all", "--limit", "3"], "cannot be used"),
             (&["--queue", "q", "--state", "pending"], "expired"),

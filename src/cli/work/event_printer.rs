@@ -101,7 +101,7 @@ impl Observer for EventPrinter {
             WorkerEvent::NotSettled { work, how, error } => {
                 format!("job {} could not be {how}: {error}\n", work.work_id)
             }
-            WorkerEvent::Warning { work, warning } => format!("warning: job {} {warning}\n", work.work_id),
+            WorkerEvent::Stopped { work, reason } => format!("warning: job {}: {reason}\n", work.work_id),
             WorkerEvent::LeaseLost { work, why } => {
                 let why = match why {
                     Lost::Cancelled => "was cancelled",

@@ -7,10 +7,13 @@
 //!            add ─▶ claim ─▶ start ─▶ command ∥ heartbeats ∥ signals ─▶ complete / fail ─▶ its status
 //! ```
 
-use std::{ffi::OsString, io, path::PathBuf, process::ExitStatus, time::Duration};
+use std::{ffi::OsString, io, path::PathBuf, time::Duration};
 
 use clap::Args;
-use serde_json::{json, value::to_raw_value};
+use serde_json::{
+    json,
+    value::{RawValue, to_raw_value},
+};
 use tokio::time::{Instant, sleep, timeout};
 use ulid::Ulid;
 
@@ -33,9 +36,12 @@ use crate::{
     queue::{JobId, QueueName, WorkType, WorkerId},
     wire::{
         AddRequest, ClaimRequest, CompleteRequest, ERROR_BYTES_MAX, FailRequest, GrantedWork,
-        SettleResponse, StartRequest, Work,
+        RestartRequest, StartRequest, Work,
     },
-    worker::{AttemptDir, OrphanReaper, find},
+    worker::{
+        AttemptDir, Child, Marker, OrphanReaper, STDIN_VARIABLE, file_id, find,
+        script::{AbortKind, LocalState, ScriptEnd, ScriptJob, WorkflowRun},
+    },
 };
 
 /// How quickly a server has to respond to be used: at the default address, and at one that the user named.
@@ -45,6 +51,8 @@ const PROBE_OF_NAMED: Duration = Duration::from_secs(3);
 const CLAIM_WAIT: Duration = Duration::from_secs(10);
 /// How long a command may take to end after SIGTERM, before it is killed.
 const GRACE: Duration = Duration::from_secs(5);
+/// The same for a workflow that has ended. A shell that traps SIGTERM waits for its call, which doesn't return.
+const WORKFLOW_GRACE: Duration = Duration::from_millis(800);
 /// The pause between two attempts to report the result; within each, the client has tried every server.
 const SETTLE_PAUSE: Duration = Duration::from_millis(500);
 /// Time limit for cancelling the job, and for deleting its queue, at the end.
@@ -58,7 +66,10 @@ Examples:
 The command gets QUEUE_ADDR, QUEUE_WORK_ID, QUEUE_TOKEN and QUEUE_ATTEMPT in its
 environment. The exit code is the command's (128 plus the signal's number if a signal
 ended it, 127 if it wasn't found), 4 if the job was cancelled or its lease lost,
-130 after Ctrl-C.";
+130 after Ctrl-C.
+
+A script can use `queue step` and the other commands of workflows. Its waits block instead of
+releasing the job.";
 
 /// Run a command as a job and exit with its status.
 ///
@@ -190,27 +201,54 @@ impl RunArgs {
     ) -> Result<Exit, Failure> {
         let worker = worker_of_this_process();
         let id = fresh_job_id();
-        let claimed = tokio::select! {
-            biased;
-            claimed = self.add_and_claim(&id, queue, client, &worker) => claimed,
-            () = signals.next() => Err(interrupted("interrupted")),
-        };
-        let (work, mut term) = match claimed {
-            Ok(claimed) => claimed,
-            Err(failure) => {
-                // No other process should run it, and this one may have claimed it after all.
-                drop(timeout(CLEAN_UP_TIMEOUT, client.cancel(id)).await);
-                return Err(failure);
+        let mut restarts = 0_u64;
+        loop {
+            let claim = async {
+                if restarts == 0 {
+                    self.add(&id, queue, client).await?;
+                }
+                claim(&id, queue, client, &worker).await
+            };
+            let claimed = tokio::select! {
+                biased;
+                claimed = claim => claimed,
+                () = signals.next() => Err(interrupted("interrupted")),
+            };
+            let claimed = match claimed {
+                Ok(claimed) => claimed,
+                Err(failure) => {
+                    // No other process should run it, and this one may have claimed it after all.
+                    drop(timeout(CLEAN_UP_TIMEOUT, client.cancel(id)).await);
+                    return Err(failure);
+                }
+            };
+
+            let mut variables = servers.clone();
+            variables.push(("QUEUE_RESTARTS", restarts.to_string()));
+            match self.run_once(client, &worker, claimed, variables, signals).await? {
+                RunEnd::Exit(exit) => return Ok(exit),
+                RunEnd::Restart => restarts += 1,
             }
-        };
+        }
+    }
+
+    /// Runs the command until it ends or restarts its job.
+    async fn run_once(
+        &self,
+        client: &Client,
+        worker: &WorkerId,
+        (work, mut term): (GrantedWork, LeaseDeadline),
+        mut variables: Vec<(&'static str, String)>,
+        signals: &mut Signals,
+    ) -> Result<RunEnd, Failure> {
         let started = Instant::now();
         let dir = AttemptDir::new(work.token);
-        let mut variables = servers;
         variables.extend(dir.variables(true));
         variables.extend([
             ("QUEUE_WORK_ID", work.work_id.to_string()),
             ("QUEUE_TOKEN", work.token.0.to_string()),
             ("QUEUE_ATTEMPT", work.attempt.to_string()),
+            (STDIN_VARIABLE, file_id(io::stdin()).unwrap_or_default()),
             known_hosts_variable(),
         ]);
         let job = RunningJob { client, work: &work, started, settle_until: started };
@@ -221,23 +259,47 @@ impl RunArgs {
                 return Err(failure);
             }
         };
+
+        let script = ScriptJob {
+            client,
+            id: work.work_id.clone(),
+            token: work.token,
+            local: LocalState { dir: Some(dir.shared()), depth: 0 },
+            warn: |_| (),
+        };
+        let script_end =
+            WorkflowRun(&script).ended(&mut running, dir.announced(&[Marker::StopRequested]));
         let ended = tokio::select! {
             biased;
-            status = running.ended() => StopReason::Command(status),
-            ended = hold(client, &worker, &work, &mut term) => StopReason::Lease(ended),
+            () = dir.announced(&[Marker::Ended]) => StopReason::Stopped,
+            end = script_end => StopReason::Command(end),
+            ended = hold(client, worker, &work, &mut term) => StopReason::Lease(ended),
             () = signals.next() => StopReason::Signal,
         };
         match ended {
-            StopReason::Command(status) => {
+            StopReason::Command(end) => {
                 let job = RunningJob { settle_until: term.until(), ..job };
+                let settle = async {
+                    if end.as_ref().is_ok_and(ScriptEnd::is_workflow) {
+                        end_workflow(&script, running).await;
+                    }
+                    job.settle(end).await
+                };
                 tokio::select! {
                     biased;
-                    ended = job.settle(status) => ended,
+                    ended = Box::pin(settle) => ended,
                     () = signals.next() => {
                         let id = &work.work_id;
                         Err(interrupted(&format!("interrupted while reporting the result of job {id}")))
                     }
                 }
+            }
+            StopReason::Stopped => {
+                running.end(WORKFLOW_GRACE).await;
+                // No worker would resume it.
+                drop(timeout(CLEAN_UP_TIMEOUT, client.cancel(work.work_id.clone())).await);
+                let message = format!("the servers have stopped job {}", work.work_id);
+                Err(Failure::new(Exit::CONFLICT, "stopped", message))
             }
             StopReason::Lease(ended) => {
                 running.end(GRACE).await;
@@ -248,7 +310,7 @@ impl RunArgs {
             StopReason::Signal => {
                 // The command may clean up for longer than its lease.
                 let keep = async {
-                    lease::keep(client, &worker, &work, &mut term).await;
+                    lease::keep(client, worker, &work, &mut term).await;
                     std::future::pending::<()>().await;
                 };
                 tokio::select! {
@@ -257,19 +319,12 @@ impl RunArgs {
                 }
                 job.fail("interrupted").await?;
                 job.say("failed", "interrupted");
-                Ok(Exit::INTERRUPTED)
+                Ok(RunEnd::Exit(Exit::INTERRUPTED))
             }
         }
     }
 
-    /// Adds the job and claims it.
-    async fn add_and_claim(
-        &self,
-        id: &JobId,
-        queue: &QueueName,
-        client: &Client,
-        worker: &WorkerId,
-    ) -> Result<(GrantedWork, LeaseDeadline), Failure> {
+    async fn add(&self, id: &JobId, queue: &QueueName, client: &Client) -> Result<(), Failure> {
         let words: Vec<_> = self.command.iter().map(|word| word.to_string_lossy()).collect();
         let payload = to_raw_value(&json!({ "command": words }));
         client
@@ -284,28 +339,52 @@ impl RunArgs {
                 ..AddRequest::default()
             })
             .await?;
-        let asked = Instant::now();
-        let claim = ClaimRequest {
-            queues: vec![queue.clone()],
-            wait_ms: Some(input::milliseconds(CLAIM_WAIT)),
-            ..ClaimRequest::new(worker.clone())
-        };
-        match client.claim(claim).await?.value.work {
-            Some(Work::Granted(work)) => {
-                let term = LeaseDeadline::from(asked, work.lease_expires_in_ms);
-                Ok((*work, term))
-            }
-            Some(Work::Lost(_)) | None => {
-                let message = format!("job {id} could not be claimed");
-                Err(Failure::new(Exit::CONFLICT, "not_claimed", message))
-            }
+        Ok(())
+    }
+}
+
+async fn claim(
+    id: &JobId,
+    queue: &QueueName,
+    client: &Client,
+    worker: &WorkerId,
+) -> Result<(GrantedWork, LeaseDeadline), Failure> {
+    let asked = Instant::now();
+    let claim = ClaimRequest {
+        queues: vec![queue.clone()],
+        wait_ms: Some(input::milliseconds(CLAIM_WAIT)),
+        ..ClaimRequest::new(worker.clone())
+    };
+    match client.claim(claim).await?.value.work {
+        Some(Work::Granted(work)) => {
+            let term = LeaseDeadline::from(asked, work.lease_expires_in_ms);
+            Ok((*work, term))
+        }
+        Some(Work::Lost(_)) | None => {
+            let message = format!("job {id} could not be claimed");
+            Err(Failure::new(Exit::CONFLICT, "not_claimed", message))
         }
     }
 }
 
+/// Stops the remaining processes of a workflow, and saves what a shortage has left unsaved.
+async fn end_workflow(script: &ScriptJob<'_>, running: Child) {
+    script.local.set(Marker::Ended, true);
+    running.end(WORKFLOW_GRACE).await;
+    drop(timeout(CLEAN_UP_TIMEOUT, WorkflowRun(script).flush()).await);
+}
+
+/// How one run of the command has ended.
+enum RunEnd {
+    Exit(Exit),
+    Restart,
+}
+
 /// The reason why the command stopped running.
 enum StopReason {
-    Command(io::Result<ExitStatus>),
+    Command(io::Result<ScriptEnd>),
+    /// The servers have refused a step or a wait, and ended the attempt.
+    Stopped,
     Lease(LeaseEndReason),
     Signal,
 }
@@ -347,22 +426,47 @@ struct RunningJob<'a> {
 }
 
 impl RunningJob<'_> {
-    /// Reports how the command ended, and returns its exit code.
-    async fn settle(&self, status: io::Result<ExitStatus>) -> Result<Exit, Failure> {
-        let status = match status {
-            Ok(status) => status,
+    /// Reports how the command ended.
+    async fn settle(&self, end: io::Result<ScriptEnd>) -> Result<RunEnd, Failure> {
+        let ScriptEnd { status, mut calls } = match end {
+            Ok(end) => end,
             Err(error) => {
                 let message = format!("cannot wait for the command: {error}");
                 self.fail(&message).await?;
                 return Err(Failure::new(Exit::FAILED, "command", message));
             }
         };
-        let exit = exit_of(status);
-        if !status.success() {
-            self.fail(&format!("the command ended with {status}")).await?;
-            self.say("failed", &format!("exit {}", exit.0));
-            return Ok(exit);
+        if !calls.is_aborted()
+            && let Some((state,)) = calls.restart.take()
+        {
+            return self.restart(state).await;
         }
+
+        // A killed script keeps its own status.
+        let abort = calls.abort.take().filter(|abort| {
+            abort.kind != AbortKind::Killed || status.is_none_or(|it| it.success())
+        });
+        let (exit, error) = match (abort, status) {
+            (Some(abort), _) if abort.kind == AbortKind::Misuse => (Exit::USAGE, Some(abort.error)),
+            (Some(abort), _) => (Exit::FAILED, Some(abort.error)),
+            (None, None) => (Exit::FAILED, Some("a call has stopped the script".to_owned())),
+            (None, Some(status)) if !status.success() => {
+                (exit_of(status), Some(format!("the command ended with {status}")))
+            }
+            (None, Some(_)) => match calls.unawaited_error() {
+                Some(error) => {
+                    print_stderr(&format!("error: {error}\n"));
+                    (Exit::FAILED, Some(error))
+                }
+                None => (Exit::OK, None),
+            },
+        };
+        if let Some(error) = error {
+            self.fail(&error).await?;
+            self.say("failed", &format!("exit {}", exit.0));
+            return Ok(RunEnd::Exit(exit));
+        }
+
         let request = CompleteRequest {
             work_id: self.work.work_id.clone(),
             token: self.work.token,
@@ -371,7 +475,18 @@ impl RunningJob<'_> {
         };
         self.report(async || self.client.complete(&request).await).await?;
         self.say("completed", &format!("exit {}", exit.0));
-        Ok(exit)
+        Ok(RunEnd::Exit(exit))
+    }
+
+    async fn restart(&self, value: Box<RawValue>) -> Result<RunEnd, Failure> {
+        let request =
+            RestartRequest { work_id: self.work.work_id.clone(), token: self.work.token, value };
+        if let Err(failure) = self.report(async || self.client.restart(&request).await).await {
+            // Otherwise the job would stay in its queue until its lease ends.
+            drop(timeout(CLEAN_UP_TIMEOUT, self.fail(failure.message())).await);
+            return Err(failure);
+        }
+        Ok(RunEnd::Restart)
     }
 
     async fn fail(&self, error: &str) -> Result<(), Failure> {
@@ -384,9 +499,9 @@ impl RunningJob<'_> {
     }
 
     /// Reports the result to the server; retries while that may help and the lease may still be valid.
-    async fn report(
+    async fn report<T>(
         &self,
-        call: impl AsyncFn() -> Result<Answer<SettleResponse>, ClientError>,
+        call: impl AsyncFn() -> Result<Answer<T>, ClientError>,
     ) -> Result<(), Failure> {
         let id = &self.work.work_id;
         let mut failure: Option<Failure> = None;

@@ -49,7 +49,6 @@ const EXAMPLES: &str = "\
 Examples:
   queue worker -- ./convert.sh
   queue worker urgent default --concurrency 4 --worker gpu-7 -- python3 train.py
-  queue worker orders --workflow -- ./order.sh
   queue worker mail --concurrency 16 --post https://example.org/jobs --post-secret-file webhook.key
 
 The command gets the payload on stdin, and QUEUE_ADDR, QUEUE_WORK_ID, QUEUE_TOKEN, QUEUE_ATTEMPT,
@@ -59,9 +58,9 @@ exit status other than 0 fails the attempt, with the end of stderr as the error.
 cancelled or its lease lost, the command and its child processes are stopped. If this machine
 can't run a job, another worker gets it, and the attempt isn't counted.
 The servers keep the command's stdout and stderr: see `queue logs`.
-A long computation can resume from a `queue checkpoint`. For a script with steps, use --workflow,
-which also sets QUEUE_RESTARTS: see `queue step`, `sleep`, `wait-for`, `receive`, `gather` and
-`continue-as-new`.
+A long computation can resume from a `queue checkpoint`. A script can also be a workflow: see
+`queue step`, `sleep`, `receive`, `gather`, `changed` and `continue-as-new`, which counts up
+QUEUE_RESTARTS.
 
 With --post, the URL gets each job as JSON. A status of 2xx completes the job, with a JSON body as
 its result. 429 or 503 with Retry-After delays the job for that long and pauses its share. 410 and
@@ -118,9 +117,9 @@ pub(crate) struct WorkerArgs {
     /// Don't send the commands' stdout and stderr to the servers. `queue logs` then shows only their last 2 KiB.
     #[arg(long)]
     no_logs: bool,
-    /// Run the command as a workflow: each `queue step` has its own retries, and its final error is saved like a result.
-    #[arg(long, conflicts_with = "post")]
-    workflow: bool,
+    /// Has no effect, because every script may be a workflow.
+    #[arg(long = "workflow", hide = true, conflicts_with = "post")]
+    _workflow: bool,
     /// Touch this file every second, for a liveness probe. That stops if the worker's process hangs, but not if the servers do.
     #[arg(long, value_name = "PATH")]
     liveness_file: Option<PathBuf>,
@@ -265,7 +264,6 @@ impl WorkerArgs {
             rank: self.rank,
             drain: self.drain,
             servers: variables,
-            is_workflow: self.workflow,
             is_burst: self.burst,
             secrets,
             sends_logs: !self.no_logs && matches!(handler, JobHandler::Command { .. }),

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use super::proceed::RunPath;
 use crate::{
     queue::{OutcomeKind, StepName},
     worker::secrets::Secrets,
@@ -16,6 +17,9 @@ pub type CallName = (OutcomeKind, StepName);
 /// What the processes of a workflow know about each other.
 #[derive(Default, Serialize, Deserialize)]
 pub struct WorkflowCalls {
+    /// What the servers compare with the job's earlier runs.
+    #[serde(default)]
+    pub path: RunPath,
     /// The calls that haven't returned.
     pub(super) pending: Vec<PendingCall>,
     /// The steps with a final error and the sets that failed or timed out, oldest first.
@@ -23,8 +27,9 @@ pub struct WorkflowCalls {
     /// The steps that read from a pipeline, and so perhaps from another call.
     pub(super) piped: Vec<CallName>,
     /// A call that ended after the script.
-    pub(super) unawaited: Option<StepName>,
-    pub(super) abort: Option<Abort>,
+    unawaited: Option<StepName>,
+    /// The reason why the script must not continue.
+    pub abort: Option<Abort>,
     /// The state with which the script has asked to restart. The tuple tells `null` from no request.
     pub restart: Option<(Box<RawValue>,)>,
     /// Whether a failed command has printed JSON to the script's stdout, which must not become the job's result.
@@ -36,6 +41,9 @@ pub(super) struct PendingCall {
     pub(super) name: CallName,
     /// When the step's backoff ends.
     retry: Option<SystemTime>,
+    /// Whether the servers hold the call back until other branches have caught up.
+    #[serde(default)]
+    is_held: bool,
     /// Whether another call has returned since this one began, and whether with an error or the end of a wait.
     follows_outcome: bool,
     follows_decision: bool,
@@ -112,9 +120,11 @@ impl WorkflowCalls {
                 if call.follows_decision { Reliance::Pinned } else { Reliance::Overtaken };
         }
         self.piped.extend(is_piped.then(|| name.clone()));
+        self.path.called.push(name.clone());
         self.pending.push(PendingCall {
             name,
             retry: None,
+            is_held: false,
             follows_outcome: false,
             follows_decision: false,
             reliance: Reliance::None,
@@ -143,6 +153,30 @@ impl WorkflowCalls {
         if let Some(call) = self.pending.iter_mut().find(|call| call.name == *name) {
             call.retry = retry;
         }
+    }
+
+    /// Notes that the servers hold a call back, or no longer do.
+    pub fn set_held(&mut self, name: &CallName, is_held: bool) {
+        if let Some(call) = self.pending.iter_mut().find(|call| call.name == *name) {
+            call.is_held = is_held;
+        }
+    }
+
+    /// Whether the servers hold a call back.
+    pub fn has_held_call(&self) -> bool {
+        self.pending.iter().any(|call| call.is_held)
+    }
+
+    /// Whether a step runs or replays, as opposed to waiting for its retry or for the servers' permission.
+    pub fn has_running_step(&self) -> bool {
+        let mut steps = self.pending.iter().filter(|call| call.name.0 == OutcomeKind::Step);
+        steps.any(|step| !step.is_held && step.retry.is_none())
+    }
+
+    /// The error of a script that has ended before one of its calls.
+    pub fn unawaited_error(&self) -> Option<String> {
+        let name = self.unawaited.as_ref()?;
+        Some(format!("the script ended before `{name}` did; `wait` for its background jobs"))
     }
 
     /// The time until the earliest retry of a step.

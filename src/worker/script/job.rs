@@ -35,8 +35,6 @@ pub struct ScriptJob<'a> {
     pub token: Token,
     /// The attempt's files.
     pub local: LocalState,
-    /// Whether the script is a workflow.
-    pub is_workflow: bool,
     /// Prints a warning.
     pub warn: fn(&str),
 }
@@ -47,56 +45,56 @@ impl ScriptJob<'_> {
         let query = SavedQuery {
             token: Some(self.token),
             name: name.cloned(),
-            workflow: self.is_workflow,
+            workflow: true,
             messages: true,
         };
         self.retrying(|| self.client.saved(&self.id, &query)).await
     }
 
     /// Reads only the job's counters. Any name keeps the values out of the response.
-    pub(super) async fn counters(&self) -> Result<SavedResponse, ClientError> {
+    async fn counters(&self) -> Result<SavedResponse, ClientError> {
         self.saved(StepName::parse("-").ok().as_ref()).await
     }
 
-    /// The request that waits for a signal without a time limit, and keeps the job.
+    /// The request that waits without a time limit, and keeps the job.
     pub fn wait_request(&self, name: &StepName) -> WaitRequest {
         WaitRequest {
             keep_lease: true,
-            workflow: self.is_workflow,
+            workflow: true,
             ..WaitRequest::new(self.id.clone(), self.token, name.clone())
         }
     }
 
-    /// Saves the entries that a shortage has left unsaved, and then `new`. Returns the value in the last response, or `None` if
-    /// something is still unsaved.
-    pub async fn flush(&self, new: Option<Entry>) -> Result<Option<Box<RawValue>>, ClientError> {
+    /// Saves the entries that a shortage has left unsaved, and then `new`. Returns whether everything is saved.
+    pub async fn flush(&self, new: Option<Entry>) -> Result<bool, ClientError> {
         let (file, mut entries) = self.local.unsaved().await;
-        let (had_unsaved, has_new, mut stored) =
-            (!entries.is_empty(), new.is_some(), Box::default());
+        let (had_unsaved, has_new) = (!entries.is_empty(), new.is_some());
         match new {
             Some(Entry::Checkpoint(_)) => entries.retain(|it| !matches!(it, Entry::Checkpoint(_))),
-            Some(Entry::WaitEnd(_)) if !had_unsaved => return Ok(Some(stored)),
+            Some(Entry::WaitEnd(_)) if !had_unsaved => return Ok(true),
             _ => {}
         }
         entries.extend(new);
+        // After a crash, a job repeats the work of a lost checkpoint. A repeated step could change its branch.
+        let has_outcomes = entries.iter().any(|it| !matches!(it, Entry::Checkpoint(_)));
+
         for (position, entry) in entries.iter().enumerate() {
             match self.send(entry).await {
-                Ok(value) => stored = value,
+                Ok(()) => {}
                 Err(error) if error.is_shortage() => {
                     if has_new {
-                        let risk = if self.is_workflow {
+                        let risk = if has_outcomes {
                             "a crash would fail the job"
                         } else {
                             "this may run again"
                         };
                         (self.warn)(&format!("not saved yet, so {risk}: {error}"));
                     }
-                    if !had_unsaved {
+                    if has_outcomes && !had_unsaved {
                         self.set_unsaved(true).await?;
                     }
-                    // An ordinary script repeats lost steps in its next attempt, as after a crash.
                     let is_lost = file.store(&entries[position..]).is_err();
-                    return if is_lost && self.is_workflow { Err(error) } else { Ok(None) };
+                    return if is_lost && has_outcomes { Err(error) } else { Ok(false) };
                 }
                 Err(error) => return Err(error),
             }
@@ -104,21 +102,17 @@ impl ScriptJob<'_> {
         if had_unsaved {
             // If this process dies in between, the job stays marked, which is the safe side.
             drop(file.store(&[]));
-            self.set_unsaved(false).await?;
+            if has_outcomes {
+                self.set_unsaved(false).await?;
+            }
         }
-        Ok(Some(stored))
+        Ok(true)
     }
 
     async fn set_unsaved(&self, is_unsaved: bool) -> Result<(), ClientError> {
-        if self.is_workflow {
-            let request = StartRequest {
-                work_id: self.id.clone(),
-                token: self.token,
-                unsaved: Some(is_unsaved),
-            };
-            self.retrying(|| self.client.start(&request)).await?;
-        }
-        Ok(())
+        let request =
+            StartRequest { work_id: self.id.clone(), token: self.token, unsaved: Some(is_unsaved) };
+        self.retrying(|| self.client.start(&request)).await.map(drop)
     }
 
     /// Saves the error of a step's attempt. Returns the time until its next attempt.
@@ -132,21 +126,21 @@ impl ScriptJob<'_> {
         Ok(Duration::from_millis(saved.retry_in_ms.unwrap_or(0)))
     }
 
-    async fn send(&self, entry: &Entry) -> Result<Box<RawValue>, ClientError> {
+    async fn send(&self, entry: &Entry) -> Result<(), ClientError> {
         match entry {
             Entry::Step(step, value) => {
-                Ok(self.post(SaveTarget::Step { step: step.clone() }, value, None).await?.value)
+                self.post(SaveTarget::Step { step: step.clone() }, value, None).await.map(drop)
             }
-            Entry::Error(name, error) => self.save_error(name, error).await.map(|_| Box::default()),
+            Entry::Error(name, error) => self.save_error(name, error).await.map(drop),
             Entry::WaitEnd(name) => {
                 let request = self.wait_request(name);
-                Ok(self.retrying(|| self.client.wait(&request)).await?.value)
+                self.retrying(|| self.client.wait(&request)).await.map(drop)
             }
             Entry::Checkpoint(value) => {
                 let mut last = self.counters().await?.number;
                 loop {
                     let target = SaveTarget::Checkpoint { number: last + 1 };
-                    let saved = self.post(target, value, None).await.map(|saved| saved.value);
+                    let saved = self.post(target, value, None).await.map(drop);
                     let Err(ClientError::Api(error)) = &saved else { return saved };
                     match error.details.get("number").and_then(Value::as_u64) {
                         Some(number) if number > last => last = number,
@@ -167,9 +161,9 @@ impl ScriptJob<'_> {
         let request = SaveRequest {
             work_id,
             token,
+            workflow: matches!(target, SaveTarget::Step { .. }),
             target,
             value: value.to_owned(),
-            workflow: self.is_workflow,
             error,
         };
         self.retrying(|| self.client.save(&request)).await

@@ -1,6 +1,7 @@
 //! The state that the processes of one attempt share on their machine, as locked files.
 //!
-//! Without a worker or a writable directory, each process of an ordinary script acts as if it were the attempt's only one.
+//! Without a worker or a writable directory, a script can only use checkpoints, and each of its processes acts
+//! as if it were the attempt's only one.
 
 use std::{
     fs::{File, TryLockError},
@@ -26,8 +27,6 @@ use crate::{
 pub const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The file on which each running step holds a shared lock.
 const RUNNING: &str = "running";
-/// The file that gets a `+` when a step begins, and a `-` when it ends.
-const STEPS: &str = "steps";
 /// The file with the [`WorkflowCalls`]. The rest of a longer, earlier version may follow them.
 const CALLS: &str = "calls";
 
@@ -54,18 +53,6 @@ pub struct LocalState {
 
 /// A file that stays locked until this is dropped.
 pub struct LockedFile(Option<File>);
-
-/// Counts a step as running until this is dropped.
-pub struct RunningStep {
-    _lock: Option<File>,
-    steps: Option<File>,
-}
-
-impl Drop for RunningStep {
-    fn drop(&mut self) {
-        drop(self.steps.as_ref().map(|mut file| file.write_all(b"-")));
-    }
-}
 
 impl LocalState {
     fn open(&self, name: &str) -> Option<File> {
@@ -101,10 +88,11 @@ impl LocalState {
         (!is_taken).then_some(LockedFile(file))
     }
 
-    /// Reserves the name of a step or a wait; `None` if it is taken. Without [`LockedFile::mark_used`] it becomes free again, so
-    /// that an ordinary script can repeat a step that failed.
+    /// Reserves the name of a step or a wait; `None` if it is taken. The lock shows that the call's process is alive.
     pub fn reserve(&self, name: &CallName) -> Option<LockedFile> {
-        self.try_lock(&file_of(name)).filter(|file| file.read().is_empty())
+        let reserved = self.try_lock(&file_of(name)).filter(|file| file.read().is_empty())?;
+        drop(reserved.0.as_ref().map(|file| file.set_len(1)));
+        Some(reserved)
     }
 
     /// Whether this attempt has made the call.
@@ -117,33 +105,14 @@ impl LocalState {
         LockedFile(self.open("stdout").filter(|file| file.lock().is_ok()))
     }
 
-    /// Counts a step as running. Blocks while another process releases the job.
-    pub fn begin_step(&self) -> RunningStep {
-        let lock = self.open(RUNNING).filter(|file| file.lock_shared().is_ok());
-        RunningStep {
-            _lock: lock,
-            steps: self.open(STEPS).filter(|mut file| file.write_all(b"+").is_ok()),
-        }
+    /// Counts a step as running until the result is dropped. Blocks while another process releases the job.
+    pub fn begin_step(&self) -> LockedFile {
+        LockedFile(self.open(RUNNING).filter(|file| file.lock_shared().is_ok()))
     }
 
-    /// Keeps steps from starting; `None` while steps run. Inside a step, it only checks that no others run.
+    /// Keeps steps from starting; `None` while steps run.
     pub fn exclude_steps(&self) -> Option<LockedFile> {
-        if self.depth == 0 {
-            return self.try_lock(RUNNING);
-        }
-        let steps = LockedFile(self.open(STEPS)).read();
-        (steps.matches('+').count() <= steps.matches('-').count() + self.depth)
-            .then_some(LockedFile(None))
-    }
-
-    /// Waits until the steps of a script that has ended are saved. Creates no files for a script without steps.
-    pub async fn until_no_steps(&self) {
-        if self.exists(RUNNING) && !self.has(Marker::Released) {
-            self.set(Marker::ScriptOver, true);
-            while self.exclude_steps().is_none() {
-                sleep(POLL_INTERVAL).await;
-            }
-        }
+        self.try_lock(RUNNING)
     }
 
     /// The entries that the servers refused in a shortage, oldest first. Waits while another process saves.
@@ -157,20 +126,24 @@ impl LocalState {
         }
     }
 
-    pub(super) fn create_calls(&self) -> io::Result<()> {
-        let mut file = self.dir.as_ref().ok_or(io::ErrorKind::NotFound)?.open(CALLS)?;
-        file.write_all(&serde_json::to_vec(&WorkflowCalls::default())?)
+    /// Whether a process has used [`Self::calls`].
+    pub fn tracks_calls(&self) -> bool {
+        self.exists(CALLS)
     }
 
     /// Reads or changes the calls of a workflow. First aborts the run if the process of a pending call is gone, because the
     /// script would take its exit code for a saved outcome.
     pub fn calls<T>(&self, edit: impl FnOnce(&mut WorkflowCalls) -> T) -> io::Result<T> {
-        let path = self.dir.as_ref().ok_or(io::ErrorKind::NotFound)?.file(CALLS);
-        let file = File::options().read(true).write(true).open(path)?;
+        let dir = self.dir.as_ref().ok_or(io::ErrorKind::NotFound)?;
+        // A file that is open for appending can't be overwritten.
+        let open = || File::options().read(true).write(true).open(dir.file(CALLS));
+        let file = open().or_else(|_| dir.open(CALLS).and_then(|_| open()))?;
         file.lock()?;
         let mut before = Vec::new();
         io::copy(&mut &file, &mut before)?;
-        let mut calls = WorkflowCalls::deserialize(&mut Deserializer::from_slice(&before))?;
+        let stored = Deserializer::from_slice(&before).into_iter::<WorkflowCalls>().next();
+        let mut calls = stored.transpose()?.unwrap_or_default();
+
         let gone = calls.pending.extract_if(.., |it| self.try_lock(&file_of(&it.name)).is_some());
         if let Some(call) = gone.last() {
             calls.abort(Abort::killed(format!("the process of `{}` was killed", call.name.1)));
@@ -192,11 +165,6 @@ fn file_of((kind, name): &CallName) -> String {
 impl LockedFile {
     fn read(&self) -> String {
         self.0.as_ref().and_then(|file| io::read_to_string(file).ok()).unwrap_or_default()
-    }
-
-    /// Keeps a reserved name for the rest of the attempt.
-    pub fn mark_used(&self) {
-        drop(self.0.as_ref().map(|file| file.set_len(1)));
     }
 
     /// Replaces the unsaved entries.

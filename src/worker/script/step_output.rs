@@ -56,7 +56,7 @@ pub struct StepOutput {
 }
 
 impl StepOutput {
-    /// In a workflow: the masked end of stderr.
+    /// The masked end of stderr.
     pub fn stderr(&self, secrets: &Secrets) -> String {
         end_of(&secrets.masked(&self.stderr), TAIL_BYTES).to_owned()
     }
@@ -74,7 +74,7 @@ impl StepCommand<'_> {
             } else {
                 Stdio::piped()
             })
-            .stderr(if job.is_workflow { Stdio::piped() } else { Stdio::inherit() })
+            .stderr(Stdio::piped())
             .spawn()?;
         let stdout = child.stdout.take().map(|it| Receiver::from_owned_fd(it.into_owned_fd()?));
         let stderr = child.stderr.take().map(|it| Receiver::from_owned_fd(it.into_owned_fd()?));
@@ -109,11 +109,10 @@ impl StepCommand<'_> {
         }
         timeout(OUTPUT_TIMEOUT, read()).await.ok().transpose()?;
         drop(stderr);
-        if stdout.0.is_some() && !(is_log && job.is_workflow) {
-            let or = if is_log { ", or use `queue worker --workflow`" } else { "" };
-            (job.warn)(&format!(
-                "this step waits for a background process that holds its stdout; redirect that process's output{or}"
-            ));
+        if stdout.0.is_some() && !is_log {
+            (job.warn)(
+                "this step waits for a background process that holds its stdout; redirect that process's output",
+            );
             stdout.read(&mut on_stdout).await?;
         }
         print(&held);

@@ -12,18 +12,18 @@ use rustix::{
 };
 use tokio::time::{Instant, sleep};
 
-use super::{job::CurrentJob, pipes};
+use super::{
+    job::CurrentJob,
+    pipes::{self, PIPELINE_TIMEOUT},
+};
 use crate::{
     cli::base::{Exit, Failure},
     wire::SavedError,
     worker::{
         Marker,
-        script::{CallName, PAUSE, POLL_INTERVAL, RunningStep, StdoutUse},
+        script::{CallName, LockedFile, PAUSE, POLL_INTERVAL, StdoutUse},
     },
 };
-
-/// How long an overdue retry waits for a step in a pipeline, which may itself be waiting for the retry's output.
-const PIPELINE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The number of bytes left on stdin; `None` if more may come.
 pub(super) fn unread_input() -> Option<u64> {
@@ -51,7 +51,7 @@ impl Backoff<'_> {
     pub(super) async fn wait(
         &self,
         job: &CurrentJob<'_>,
-        running: RunningStep,
+        running: LockedFile,
     ) -> Result<bool, Failure> {
         let SavedError { kind, message, attempt, retry_in_ms, .. } = self.error;
         let local_delay = Duration::from_secs(2_u64.saturating_pow(attempt - 1).min(60));
@@ -60,16 +60,20 @@ impl Backoff<'_> {
         job.calls(|calls| calls.set_retry(self.call, Some(SystemTime::now() + delay)))?;
         // A release would lose the count of an attempt that isn't saved.
         let _running = retry_in_ms.is_none().then_some(running);
-        let may_feed_step = self.stdout != StdoutUse::Log
-            && fstat(io::stdout()).is_ok_and(|it| {
-                matches!(FileType::from_raw_mode(it.st_mode), FileType::Fifo | FileType::Socket)
-            });
         loop {
             let (is_over, is_due) = (job.local.has(Marker::ScriptOver), due <= Instant::now());
             if is_over || is_due && !self.needs_new_run {
                 return Ok(!is_over);
             }
-            if is_due && (retry_in_ms.is_none() || job.save(None).await?.is_none()) {
+            if self.needs_new_run && job.keeps_job {
+                let error = format!(
+                    "step `{}` can't be retried under `queue run`, because its stdin is gone; have its command read a file \
+                     instead, and redirect its stdin from /dev/null. It failed with {message}",
+                    self.call.1
+                );
+                return Err(Failure::new(Exit::FAILED, "stdin", error));
+            }
+            if is_due && (retry_in_ms.is_none() || !job.save(None).await?) {
                 let error = format!(
                     "step `{}` can't be retried while the cluster is full, because its stdin is gone; have its command read \
                      a file instead. It failed with {message}",
@@ -79,12 +83,13 @@ impl Backoff<'_> {
             }
             // A wait releases the job itself, until the earliest retry.
             let has_wait = || job.calls(|calls| calls.pending_wait().is_some());
-            let no_steps = if has_wait()? { None } else { job.exclude_branches().await };
+            let no_steps = if has_wait()? { None } else { job.exclude_branches().await? };
             let (delay, is_piped) = job.calls(|it| (it.next_retry_in(), it.has_piped_step()))?;
-            let is_stuck = may_feed_step
+            let is_stuck = self.stdout != StdoutUse::Log
+                && !job.keeps_job
                 && is_piped
                 && due.elapsed() > PIPELINE_TIMEOUT
-                && pipes::may_reach_step();
+                && pipes::may_feed_step();
             if is_stuck || no_steps.is_some() && !has_wait()? {
                 let reason = format!("step {} failed: {kind}: {message}", self.call.1);
                 job.release_if_saved(reason, delay).await?;

@@ -2,15 +2,18 @@
 
 use clap::Args;
 
-use super::job::CurrentJob;
+use super::job::{CurrentJob, mixed_with_checkpoint};
 use crate::{
     cli::{
         base::{Exit, Failure},
         input,
-        output::report::{cannot_print, print},
+        output::report::{cannot_print, print, print_stderr},
         session::Session,
     },
-    config::ProcessEnvironment,
+    config::{
+        ProcessEnvironment,
+        secrets::{self, SecretMasking},
+    },
     worker::{Marker, script::Entry},
 };
 
@@ -22,8 +25,8 @@ Examples:
   epoch=$(queue checkpoint) || exit
   queue checkpoint --set $((${epoch:-0} + 1)) || exit
 
-If the job has no checkpoint, it prints nothing, or null with -o json. In a workflow, it prints the
-state from `queue continue-as-new`, which replaces --set.";
+If the job has no checkpoint, it prints nothing, or null with -o json. A script with steps or waits
+can't use --set. It saves its state with `queue continue-as-new`, and this command prints that.";
 
 /// Print the job's last checkpoint, or save a new one.
 #[derive(Debug, Args)]
@@ -42,20 +45,9 @@ impl CheckpointArgs {
     ) -> Result<Exit, Failure> {
         let job = CurrentJob::of(session, environment)?;
         if let Some(given) = self.set {
-            if job.is_workflow {
-                return Err(Failure::usage(
-                    "a workflow can't save a checkpoint; use `queue continue-as-new --state JSON`",
-                ));
-            }
-            job.save(Some(Entry::Checkpoint(input::json("--set", &given, INPUT_BYTES_MAX)?)))
-                .await?;
-            // In a loop of step, checkpoint and sleep, a release here would skip the sleep.
-            if !job.local.has(Marker::AfterStep) {
-                job.release_if_draining().await?;
-            }
-            job.local.set(Marker::AfterStep, false);
-            return Ok(Exit::OK);
+            return set(&job, &given, environment, session.style.is_json()).await;
         }
+
         let unsaved = job.local.unsaved().await.1.into_iter().find_map(|entry| match entry {
             Entry::Checkpoint(value) => Some(value),
             _ => None,
@@ -69,5 +61,33 @@ impl CheckpointArgs {
                 .map_err(|error| cannot_print(&error))?;
         }
         Ok(Exit::OK)
+    }
+}
+
+async fn set(
+    job: &CurrentJob<'_>,
+    given: &str,
+    environment: &ProcessEnvironment,
+    is_json: bool,
+) -> Result<Exit, Failure> {
+    // A step checks the marker while it holds the calls, so one of two parallel processes sees the other.
+    job.local.set(Marker::Checkpointed, true);
+    if job.local.calls(|calls| !calls.path.called.is_empty()).unwrap_or(false) {
+        return Err(job.misused(mixed_with_checkpoint()).await);
+    }
+
+    let save = async {
+        job.save(Some(Entry::Checkpoint(input::json("--set", given, INPUT_BYTES_MAX)?))).await?;
+        job.release_if_draining().await
+    };
+    match save.await {
+        Ok(()) => Ok(Exit::OK),
+        Err(failure) if failure.is("released") || failure.is("payload_too_large") => Err(failure),
+        // A failure would stop the script, which may safely go on without this checkpoint.
+        Err(failure) => {
+            let text = failure.render(is_json);
+            print_stderr(&secrets::masked(&text, environment, SecretMasking::Masked));
+            Ok(failure.exit)
+        }
     }
 }

@@ -39,7 +39,7 @@ use crate::{
 const FULL_DELAY: Duration = Duration::from_secs(5);
 
 const EXAMPLES: &str = "\
-Examples, in a script under `queue worker --workflow`:
+Examples, in a script under `queue worker`:
   parts=$(queue step split -- ./split) || exit
   rows=$(echo \"$parts\" | queue gather resize --queue images --file - --max 1h) || exit
   echo \"$rows\" | jq -r .result | queue step join -- ./join
@@ -80,8 +80,7 @@ impl GatherArgs {
         environment: &ProcessEnvironment,
         flags: &[(&str, String)],
     ) -> Result<Exit, Failure> {
-        let job = CurrentJob::of(session, environment)?;
-        job.require_workflow("queue gather").await?;
+        let job = CurrentJob::of_workflow(session, environment).await?;
         check_timeout_flag(self.max, flags)?;
         let wait = Wait { call: job.wait_request(&self.name), timeout: self.max, job };
         unless_terminated(environment, self.call(&wait, session.style)).await
@@ -101,11 +100,14 @@ impl GatherArgs {
         let call = (OutcomeKind::Wait, name.clone());
         let _reserved = job.begin(&call, false)?;
         // Steps and sets share the names in `forget`.
-        job.reserve(&(OutcomeKind::Step, name.clone()))?.mark_used();
-        if !job.saved(Some(name)).await?.waits.get(name).is_some_and(|wait| wait.read) {
+        job.reserve(&(OutcomeKind::Step, name.clone()))?;
+
+        let mut known = wait.load(&call).await?;
+        if !known.as_ref().is_some_and(|set| set.read) {
             self.add(job, &items).await?;
+            known = None;
         }
-        let value: ChildrenValue = match wait.until_over(false).await? {
+        let value: ChildrenValue = match wait.until_over(known).await? {
             (WaitStatus::Waiting, _) => {
                 return job.end(&call, CallOutcome::WaitEnd).and(Err(stopped()));
             }
@@ -121,7 +123,9 @@ impl GatherArgs {
                 return Err(Failure::new(Exit::WAIT_TIMED_OUT, "wait_timed_out", message));
             }
             (WaitStatus::Signalled, value) => serde_json::from_str(value.get()).map_err(|_| {
-                Failure::usage(format!("`{name}` was a signal in an earlier run; use another name"))
+                Failure::usage(format!(
+                    "`{name}` was another kind of wait in an earlier run; use another name"
+                ))
             })?,
         };
         let ChildrenValue { counts, digest, .. } = value;
@@ -152,13 +156,13 @@ impl GatherArgs {
         while !job.local.has(Marker::ScriptOver) {
             match job.retrying(|| job.client.add_children(&page)).await {
                 Ok(set) if set.added == set.total => break,
-                Ok(set) if job.save(None).await?.is_some() => {
+                Ok(set) if job.save(None).await? => {
                     (page.offset, page.items) = (set.added, items.page_at(set.added)?);
                     continue;
                 }
                 Ok(_) => page.items.clear(),
                 Err(error) if is_full(&error) => {
-                    if let Some(_no_steps) = job.exclude_branches().await {
+                    if let Some(_no_steps) = job.exclude_branches().await? {
                         let retry_in = job.calls(|calls| calls.next_retry_in())?;
                         let delay = retry_in.unwrap_or(FULL_DELAY).min(FULL_DELAY);
                         let reason =
@@ -173,7 +177,7 @@ impl GatherArgs {
             }
             sleep(PAUSE).await;
         }
-        if job.calls(|calls| calls.has_piped_step())? && pipes::may_reach_step() {
+        if !job.keeps_job && job.calls(|calls| calls.has_piped_step())? && pipes::may_feed_step() {
             print_stderr(&format!(
                 "warning: a step reads the output of `{}`, so this job keeps its slot while its children run; store the \
                  output in a variable or a file first\n",
@@ -240,7 +244,7 @@ impl GatherArgs {
         let (id, name) = (&job.id, &self.name);
         Failure::usage(format!(
             "the jobs of `{name}` differ from those of an earlier run. Restore the earlier script. Or, if all children may run \
-             again and nothing was refunded, compute them in a step, and then run \
+             again, compute them in a step, and then run \
              `queue retry {id} --from {name}`"
         ))
     }

@@ -2,7 +2,6 @@
 
 use std::{ops::Deref, time::Duration};
 
-use serde_json::value::RawValue;
 use tokio::time::sleep;
 
 use super::{
@@ -19,26 +18,42 @@ use crate::{
     client::ClientError,
     config::ProcessEnvironment,
     queue::{JobId, OutcomeKind, SAVED_VALUE_BYTES_MAX, Token},
-    wire::{Code, FailRequest, ReleaseRequest},
+    wire::{Code, FailRequest, ReleaseRequest, SavedResponse},
     worker::{
-        Marker,
-        script::{CallName, CallOutcome, Entry, LockedFile, ScriptJob, WorkflowCalls},
+        AttemptDir, Marker,
+        script::{
+            CallName, CallOutcome, Entry, LockedFile, POSTPONE_DELAY, ScriptJob, WorkflowCalls,
+        },
     },
 };
 
 /// The job that the environment names.
-pub(super) struct CurrentJob<'a>(ScriptJob<'a>);
+pub(super) struct CurrentJob<'a> {
+    job: ScriptJob<'a>,
+    /// Whether `queue worker` or `queue run` stops the script if a call fails.
+    has_worker: bool,
+    /// Whether the job must not be released, because no worker would claim it again.
+    pub(super) keeps_job: bool,
+}
 
 impl<'a> Deref for CurrentJob<'a> {
     type Target = ScriptJob<'a>;
 
     fn deref(&self) -> &Self::Target {
-        &self.0
+        &self.job
     }
 }
 
-fn warn(text: &str) {
+pub(super) fn warn(text: &str) {
     print_stderr(&format!("warning: {text}\n"));
+}
+
+/// The failure of a script that uses both ways to resume. A replay would skip the steps before the checkpoint.
+pub(super) fn mixed_with_checkpoint() -> Failure {
+    Failure::usage(
+        "a script can't use both `queue checkpoint --set` and steps or waits; save its state with \
+         `queue continue-as-new --state JSON`",
+    )
 }
 
 impl<'a> CurrentJob<'a> {
@@ -54,22 +69,57 @@ impl<'a> CurrentJob<'a> {
                  QUEUE_TOKEN",
             )
         })?;
-        let (local, is_workflow) = (local_state(environment), is_in_workflow(environment));
-        Ok(Self(ScriptJob { client: &session.client, id, token, local, is_workflow, warn }))
+        let local = local_state(environment);
+        Ok(Self {
+            job: ScriptJob { client: &session.client, id, token, local, warn },
+            has_worker: is_in_workflow(environment),
+            keeps_job: environment.variable(AttemptDir::KEEP_JOB_VARIABLE).is_some(),
+        })
     }
 
-    /// Stops an ordinary script that uses a feature of workflows.
-    pub(super) async fn require_workflow(&self, feature: &str) -> Result<(), Failure> {
-        if self.is_workflow {
-            return Ok(());
+    /// The same for a call that needs a worker. Without one the job fails, because nothing keeps the script from taking the
+    /// exit code for a saved outcome.
+    pub(super) async fn of_workflow(
+        session: &'a Session,
+        environment: &ProcessEnvironment,
+    ) -> Result<Self, Failure> {
+        let job = Self::of(session, environment)?;
+        if !job.has_worker {
+            let error = format!(
+                "steps and waits require a workflow: start the script with `queue worker` or `queue run` of this release, \
+                 and keep their {} in its environment",
+                AttemptDir::VARIABLE
+            );
+            return Err(job.misused(Failure::usage(error)).await);
         }
-        let error = format!(
-            "`{feature}` requires a workflow: start the script with `queue worker --workflow`"
-        );
-        if self.local.dir.is_some() {
-            self.abort(error.clone(), None).await;
+
+        // Another machine may be able to run the job.
+        if let Err(failure) = job.calls(|_| ()) {
+            if !job.local.tracks_calls() && !job.keeps_job {
+                job.release_if_saved(failure.message().to_owned(), Some(POSTPONE_DELAY)).await?;
+            }
+            return Err(failure);
         }
-        Err(Failure::usage(error))
+        Ok(job)
+    }
+
+    /// Fails the job for this failure, unless a worker will do that.
+    pub(super) async fn misused(&self, failure: Failure) -> Failure {
+        if self.has_worker {
+            return failure;
+        }
+        let error = Some(failure.message().to_owned());
+        let request = FailRequest {
+            retry: Some(false),
+            ..FailRequest::new(self.id.clone(), self.token, error)
+        };
+        // If this fails too, the lease runs out.
+        drop(self.retrying(|| self.client.fail(&request)).await);
+        // A worker of 0.7 stops the script.
+        if self.local.dir.as_ref().is_some_and(|dir| dir.announce(Marker::Ended)) {
+            sleep(STOP_TIMEOUT).await;
+        }
+        failure
     }
 
     /// Reads or changes the calls of a workflow, unless its script is being stopped.
@@ -84,30 +134,29 @@ impl<'a> CurrentJob<'a> {
         }
         let edited = self.local.calls(|calls| (!calls.is_aborted()).then(|| edit(calls)));
         let edited = edited.map_err(|error| {
-            Failure::new(Exit::FAILED, "files", format!("can't track the steps in TMPDIR: {error}"))
+            Failure::new(Exit::FAILED, "files", format!("steps require a writable TMPDIR: {error}"))
         })?;
         edited.ok_or_else(stopped)
     }
 
-    /// Begins a step or a wait, and reserves its name. A workflow must keep the result until [`Self::end`].
+    /// Fails if the script has saved a checkpoint.
+    pub(super) fn check_no_checkpoint(&self) -> Result<(), Failure> {
+        if self.local.has(Marker::Checkpointed) { Err(mixed_with_checkpoint()) } else { Ok(()) }
+    }
+
+    /// Begins a step or a wait, and reserves its name. The caller must keep the result until [`Self::end`].
     pub(super) fn begin(&self, call: &CallName, is_piped: bool) -> Result<LockedFile, Failure> {
-        let name = &call.1;
-        if !self.is_workflow {
-            self.warn_of_ordinary_rules(call);
-        }
-        let reserved = self.reserve(call)?;
-        if self.is_workflow {
-            reserved.mark_used();
-            self.calls(|calls| match calls.pending_wait() {
-                Some(other) if call.0 == OutcomeKind::Wait => Err(Failure::usage(format!(
-                    "a workflow can't wait at `{other}` and `{name}` at once; use `queue receive` with several topics, or one `queue gather` with all children"
-                ))),
-                _ => {
-                    calls.begin(call.clone(), is_piped);
-                    Ok(())
-                }
-            })??;
-        }
+        let (name, reserved) = (&call.1, self.reserve(call)?);
+        self.calls(|calls| match calls.pending_wait() {
+            Some(other) if call.0 == OutcomeKind::Wait => Err(Failure::usage(format!(
+                "a workflow can't wait at `{other}` and `{name}` at once; use `queue receive` with several topics, or one `queue gather` with all children"
+            ))),
+            _ => {
+                self.check_no_checkpoint()?;
+                calls.begin(call.clone(), is_piped);
+                Ok(())
+            }
+        })??;
         Ok(reserved)
     }
 
@@ -119,22 +168,23 @@ impl<'a> CurrentJob<'a> {
         })
     }
 
-    fn warn_of_ordinary_rules(&self, call: &CallName) {
-        let name = &call.1;
-        if self.local.has(Marker::Released) {
-            print_stderr(&format!(
-                "error: `{name}` can't start, because another branch has released the job; put all slow commands into steps, \
-                 and see `queue worker --workflow`\n"
-            ));
+    /// Whether another branch or the worker has ended the attempt.
+    pub(super) fn is_over(&self) -> bool {
+        self.local.has(Marker::Released) || self.local.has(Marker::Ended)
+    }
+
+    /// Releases the job at the run's first call, if the servers postpone new workflows. The worker can't do that earlier,
+    /// because it doesn't know that the script is one.
+    pub(super) async fn release_if_postponed(&self, saved: &SavedResponse) -> Result<(), Failure> {
+        if let Some(delay_ms) = saved.postpone_ms
+            && !self.keeps_job
+            && let Some(_no_steps) = self.local.exclude_steps()
+            && self.calls(|calls| calls.path.called.len() == 1)?
+        {
+            let reason = "the cluster is short of space, and earlier jobs of this type wait for their children";
+            self.release_if_saved(reason.to_owned(), Some(Duration::from_millis(delay_ms))).await?;
         }
-        if self.local.has(Marker::StepFailed) && !self.local.was_called(call) {
-            warn(&format!(
-                "the script continues with `{name}` after a failed step. That step runs again whenever the job resumes, and may \
-                 then succeed; `queue worker --workflow` saves its error"
-            ));
-        }
-        self.local.set(Marker::StepFailed, false);
-        self.local.set(Marker::AfterStep, false);
+        Ok(())
     }
 
     /// Ends a call of a workflow. Fails if the script must not get its outcome.
@@ -145,57 +195,35 @@ impl<'a> CurrentJob<'a> {
     }
 
     /// Like [`ScriptJob::flush`], but fails the job if it exceeds a limit, because each further attempt would get no further.
-    pub(super) async fn save(&self, new: Option<Entry>) -> Result<Option<Box<RawValue>>, Failure> {
+    pub(super) async fn save(&self, new: Option<Entry>) -> Result<bool, Failure> {
         let why = match &new {
-            Some(Entry::Step(name, value))
-                if self.is_workflow && value.get().len() > SAVED_VALUE_BYTES_MAX =>
-            {
+            Some(Entry::Step(name, value)) if value.get().len() > SAVED_VALUE_BYTES_MAX => {
                 format!(
                     "the output of step `{name}` exceeds {SAVED_VALUE_BYTES_MAX} bytes as JSON; write it to a file, or pass \
                  --no-result. A retry repeats the step"
                 )
             }
-            Some(Entry::Step(_, value) | Entry::Checkpoint(value))
-                if value.get().len() > SAVED_VALUE_BYTES_MAX =>
-            {
-                format!(
-                    "a step's output or a checkpoint can have at most {SAVED_VALUE_BYTES_MAX} bytes as JSON"
-                )
+            Some(Entry::Checkpoint(value)) if value.get().len() > SAVED_VALUE_BYTES_MAX => {
+                format!("a checkpoint can have at most {SAVED_VALUE_BYTES_MAX} bytes as JSON")
             }
             _ => match self.flush(new).await {
                 Err(ClientError::Api(error)) if error.code == Code::PayloadTooLarge => error.error,
-                stored => return Ok(stored?),
+                is_saved => return Ok(is_saved?),
             },
         };
-        let error = format!("it can't save its work: {why}");
-        let message = format!("job {} has failed, because {error}", self.id);
-        self.abort(error, Some(false)).await;
-        Err(Failure::new(Exit::FAILED, "payload_too_large", message))
-    }
-
-    /// Fails the attempt of an ordinary script, unless it has ended. Under a worker, then blocks until the script is stopped.
-    /// A workflow needs none of this, because every failure of a call stops it.
-    pub(super) async fn abort(&self, error: String, retry: Option<bool>) {
-        if self.is_workflow {
-            return;
-        }
-        let request =
-            FailRequest { retry, ..FailRequest::new(self.id.clone(), self.token, Some(error)) };
-        // If this fails too, the lease runs out.
-        drop(self.retrying(|| self.client.fail(&request)).await);
-        if let Some(dir) = &self.local.dir {
-            dir.announce(Marker::Ended);
-            sleep(STOP_TIMEOUT).await;
-        }
+        let message = format!("job {} has failed, because it can't save its work: {why}", self.id);
+        Err(self.misused(Failure::new(Exit::FAILED, "payload_too_large", message)).await)
     }
 
     /// Keeps steps from starting, so that the job can be released. `None` if a branch of the script still has work.
-    pub(super) async fn exclude_branches(&self) -> Option<LockedFile> {
-        drop(self.local.exclude_steps()?);
-        if self.local.dir.is_some() {
-            until_script_is_idle().await;
+    pub(super) async fn exclude_branches(&self) -> Result<Option<LockedFile>, Failure> {
+        if self.keeps_job || self.local.exclude_steps().is_none() {
+            return Ok(None);
         }
-        self.local.exclude_steps().filter(|_| !self.local.has(Marker::ScriptOver))
+        until_script_is_idle().await;
+        let no_steps = self.local.exclude_steps().filter(|_| !self.local.has(Marker::ScriptOver));
+        let has_held_call = self.calls(|calls| calls.has_held_call())?;
+        Ok(no_steps.filter(|_| !has_held_call))
     }
 
     /// Releases the job if its worker drains and no work would be lost. It doesn't wait for running steps, because they may read
@@ -216,7 +244,7 @@ impl<'a> CurrentJob<'a> {
         reason: String,
         delay: Option<Duration>,
     ) -> Result<(), Failure> {
-        if self.save(None).await?.is_none() {
+        if !self.save(None).await? {
             return Ok(());
         }
         let request = ReleaseRequest {
@@ -225,15 +253,14 @@ impl<'a> CurrentJob<'a> {
             ..ReleaseRequest::new(self.id.clone(), self.token)
         };
         self.retrying(|| self.client.release(&request)).await?;
-        Err(self.until_stopped().await)
+        Err(self.until_stopped(Marker::Released).await)
     }
 
-    /// Blocks after a release, so that a script that ignores exit codes doesn't run on.
-    pub(super) async fn until_stopped(&self) -> Failure {
-        if let Some(dir) = &self.local.dir {
-            dir.announce(Marker::Released);
+    /// Tells the worker how the attempt has ended, and blocks, so that a script that ignores exit codes doesn't run on.
+    pub(super) async fn until_stopped(&self, marker: Marker) -> Failure {
+        if self.local.dir.as_ref().is_some_and(|dir| dir.announce(marker)) {
+            sleep(STOP_TIMEOUT).await;
         }
-        sleep(STOP_TIMEOUT).await;
         let message =
             format!("job {} was released and resumes later; this script must exit now", self.id);
         Failure::new(Exit::RELEASED, "released", message)

@@ -3,19 +3,29 @@
 use std::{
     collections::BTreeSet,
     fs::{self, Metadata},
+    io,
     os::unix::fs::{FileTypeExt as _, MetadataExt as _},
     process,
+    time::Duration,
 };
 
-use rustix::process::getpgrp;
+use rustix::{
+    fs::{FileType, fstat},
+    process::getpgrp,
+};
+
+/// How long a call waits for a step in a pipeline, which may itself be waiting for that call's output.
+pub(super) const PIPELINE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// In `/proc`, the permissions of a descriptor's link say how it was opened.
 const READABLE: u32 = 0o400;
 const WRITABLE: u32 = 0o200;
 
 /// Whether another step may be waiting for this process's stdout. That is assumed if `/proc` can't tell.
-pub(super) fn may_reach_step() -> bool {
-    may_reach(&getpgrp().as_raw_nonzero().to_string(), &process::id().to_string())
+pub(super) fn may_feed_step() -> bool {
+    let kind = fstat(io::stdout()).map(|it| FileType::from_raw_mode(it.st_mode));
+    matches!(kind, Ok(FileType::Fifo | FileType::Socket))
+        && may_reach(&getpgrp().as_raw_nonzero().to_string(), &process::id().to_string())
 }
 
 /// Whether the stdout of `writer` may reach another process of the same program below `script`.
@@ -58,10 +68,7 @@ fn pipes(id: &str, mode: u32) -> BTreeSet<u64> {
 
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
-    use std::{
-        process::{Command, Stdio},
-        time::Duration,
-    };
+    use std::process::{Command, Stdio};
 
     use super::*;
 

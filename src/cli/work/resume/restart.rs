@@ -14,7 +14,7 @@ use crate::{
 };
 
 const EXAMPLES: &str = "\
-Examples, in a script under `queue worker --workflow`:
+Examples, in a script under `queue worker`:
   month=$(queue checkpoint)
   queue step charge -- ./charge \"$QUEUE_WORK_ID/$QUEUE_RESTARTS/charge\" || exit
   queue sleep pause 30d
@@ -38,8 +38,8 @@ impl RestartArgs {
         session: &Session,
         environment: &ProcessEnvironment,
     ) -> Result<Exit, Failure> {
-        let job = CurrentJob::of(session, environment)?;
-        job.require_workflow("queue continue-as-new").await?;
+        let job = CurrentJob::of_workflow(session, environment).await?;
+        job.check_no_checkpoint()?;
         let state = input::json("--state", &self.state, SAVED_VALUE_BYTES_MAX)?;
         until_script_is_idle().await;
         job.calls(|calls| calls.restart = Some((state,)))?;

@@ -3,6 +3,7 @@
 use std::{
     ffi::OsString,
     io::{self, Write as _},
+    mem,
     time::Duration,
 };
 
@@ -23,14 +24,16 @@ use crate::{
         input,
         output::report::{cannot_print, print_stderr},
         session::Session,
-        work::child::{exit_of, exit_of_missing},
+        work::child::{cannot_start, exit_of, exit_of_missing},
     },
     config::ProcessEnvironment,
     queue::{MAX_ATTEMPTS_MAX, OutcomeKind, SAVED_VALUE_BYTES_MAX, StepName},
-    wire::SavedError,
+    wire::{SavedError, SavedResponse},
     worker::{
-        AttemptDir, Marker, STDIN_VARIABLE, STDOUT_VARIABLE, file_id,
-        script::{CallName, CallOutcome, Entry, RunningStep, StdoutUse, StepCommand, StepOutput},
+        Marker, STDIN_VARIABLE, STDOUT_VARIABLE, file_id, find,
+        script::{
+            CallName, CallOutcome, Entry, LockedFile, NextCall, StdoutUse, StepCommand, StepOutput,
+        },
         was_killed,
     },
 };
@@ -42,19 +45,19 @@ const ERROR_PREFIX: &str = "exit code ";
 const SHUTDOWN_DELAY: Duration = Duration::from_millis(250);
 
 const EXAMPLES: &str = "\
-Examples, in a script under `queue worker --workflow`:
+Examples, in a script under `queue worker`:
   file=$(queue step download -- ./download) || exit
   queue step \"convert-$i\" --max-attempts 5 -- ./convert \"$file\" || exit
   queue step ship -- ./ship || queue step refund -- ./refund
 
 A failed command is retried with the job's backoff. After its last attempt, the step saves and
 returns its exit code, without stdout. Any other problem stops the script. The command runs again
-if the worker dies before the save.
+if the worker dies before the save. With only one attempt, that fails the job instead.
 
 If the script reads the step's stdout, more than 256 KiB fails the job. Otherwise stdout goes to
 the job's log at once, and only its end is saved.
 
-Without --workflow, a failed command isn't retried, and nothing is saved.";
+After a deploy that adds, removes or renames steps, see `queue changed`.";
 
 /// Run a command and save its stdout; later attempts print that instead.
 #[derive(Debug, Args)]
@@ -63,10 +66,10 @@ pub(crate) struct StepArgs {
     /// Name of the step, unique in the job.
     #[arg(value_name = "NAME", value_parser = StepName::parse)]
     name: StepName,
-    /// Try the command this often, 1 to 1000; requires a workflow [default: the job's limit, or 3 if it has none].
+    /// Try the command this often, 1 to 1000 [default: the job's limit, or 3 if it has none].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_ATTEMPTS_MAX)))]
     max_attempts: Option<u32>,
-    /// Send the command's stdout to stderr instead of saving it; requires a workflow.
+    /// Send the command's stdout to stderr instead of saving it.
     #[arg(long)]
     no_result: bool,
     /// The command and its arguments.
@@ -80,11 +83,7 @@ impl StepArgs {
         session: &Session,
         environment: &ProcessEnvironment,
     ) -> Result<Exit, Failure> {
-        let job = CurrentJob::of(session, environment)?;
-        if self.no_result || self.max_attempts.is_some() {
-            job.require_workflow(if self.no_result { "--no-result" } else { "--max-attempts" })
-                .await?;
-        }
+        let job = CurrentJob::of_workflow(session, environment).await?;
         let is_workers = |id| file_id(io::stdout()).is_ok_and(|own| own == id);
         let stdout = match environment.variable(STDOUT_VARIABLE) {
             _ if self.no_result => StdoutUse::Unused,
@@ -111,7 +110,7 @@ impl StepArgs {
                 _ => Ok(exit),
             }
         };
-        if step.job.is_workflow { unless_terminated(environment, run).await } else { run.await }
+        unless_terminated(environment, run).await
     }
 }
 
@@ -132,30 +131,30 @@ impl Step<'_> {
         let job = &self.job;
         let is_payload =
             file_id(io::stdin()).ok().as_deref() == self.environment.variable(STDIN_VARIABLE);
-        let name = job.begin(&self.call, !is_payload && unread_input().is_none())?;
-        if job.local.depth == 0 {
-            job.release_if_draining().await?;
+        let _reserved = job.begin(&self.call, !is_payload && unread_input().is_none())?;
+        job.release_if_draining().await?;
+
+        // A wait in another branch must not release the job while this one only waits for a response.
+        let mut running = job.local.begin_step();
+        let saved = job.saved(Some(&self.call.1)).await?;
+        if saved.postpone_ms.is_some() {
+            drop(running);
+            job.release_if_postponed(&saved).await?;
+            running = job.local.begin_step();
         }
-        let (exit, mut output) = self.replay_or_run(job.local.begin_step()).await?;
-        if job.is_workflow {
-            let outcome =
-                if exit == Exit::OK { CallOutcome::Value } else { CallOutcome::Error(exit.0) };
-            job.end(&self.call, outcome)?;
-        } else if exit == Exit::OK {
-            name.mark_used();
-            job.local.set(Marker::AfterStep, true);
-        } else if self.environment.variable(AttemptDir::KEEP_JOB_VARIABLE).is_none() {
-            job.local.set(Marker::StepFailed, true);
-        }
+
+        let (exit, mut output) = self.replay_or_run(saved, running).await?;
+        let outcome =
+            if exit == Exit::OK { CallOutcome::Value } else { CallOutcome::Error(exit.0) };
+        job.end(&self.call, outcome)?;
         if self.command.stdout == StdoutUse::Unused {
             output.clear();
         }
         Ok((exit, output))
     }
 
-    async fn replay_or_run(&self, mut running: RunningStep) -> StepResult {
+    async fn replay_or_run(&self, saved: SavedResponse, mut running: LockedFile) -> StepResult {
         let Self { job, call: call @ (_, name), .. } = self;
-        let saved = job.saved(Some(name)).await?;
         if let Some(value) = saved.steps.get(name) {
             return Ok((Exit::OK, decode(value)));
         }
@@ -170,8 +169,9 @@ impl Step<'_> {
             );
             return Err(Failure::new(Exit::CONFLICT, "wrong_state", message));
         }
-        let (limit, mut needs_new_run) =
-            (self.max_attempts.or(saved.step_attempts).unwrap_or(1), false);
+
+        let limit = self.max_attempts.or(saved.step_attempts).unwrap_or(1);
+        let (mut needs_new_run, mut has_started) = (false, false);
         let error = loop {
             let attempt = last.as_ref().map_or(0, |error| error.attempt) + 1;
             if let Some(error) = last {
@@ -183,13 +183,17 @@ impl Step<'_> {
                 running = job.local.begin_step();
                 job.calls(|calls| calls.set_retry(call, None))?;
             }
+            if !mem::replace(&mut has_started, true) {
+                running = self.start(running).await?;
+            }
+
             let input = unread_input();
             let output = self.execute().await?;
-            if job.is_workflow && input.is_none() {
+            if input.is_none() {
                 // The input may have ended early, because the call that wrote it was killed.
                 job.calls(|_| ())?;
             }
-            if output.status.success() || !job.is_workflow {
+            if output.status.success() {
                 return self.deliver(output).await;
             }
             needs_new_run = input.is_none() || input != unread_input();
@@ -209,11 +213,21 @@ impl Step<'_> {
         Ok(self.failed(&error))
     }
 
+    /// Has the servers record that the step begins.
+    async fn start(&self, running: LockedFile) -> Result<LockedFile, Failure> {
+        let Self { job, call: call @ (_, name), command, .. } = self;
+        // Otherwise a step whose program is missing would count as interrupted.
+        find(&command.words[0]).map_err(|error| {
+            cannot_start(&error).map_message(|message| format!("step `{name}` {message}"))
+        })?;
+        job.proceed(call, NextCall::Step(name, self.max_attempts), running).await
+    }
+
     /// Runs the command once. Fails if its status says nothing about the step.
     async fn execute(&self) -> Result<StepOutput, Failure> {
         let Self { job, call: (_, name), command, .. } = self;
         // Another branch may have released the job while this step was blocked, and so couldn't react to SIGTERM.
-        if job.is_workflow && (job.local.has(Marker::Released) || job.local.has(Marker::Ended)) {
+        if job.is_over() {
             return Err(stopped());
         }
         let output = command.run(job).await.map_err(|error| {
@@ -225,7 +239,7 @@ impl Step<'_> {
                 message,
             )
         })?;
-        if job.is_workflow && was_killed(output.status) {
+        if was_killed(output.status) {
             sleep(SHUTDOWN_DELAY).await;
             if job.local.is_shutting_down() {
                 return Err(Failure::new(
@@ -235,22 +249,19 @@ impl Step<'_> {
                 ));
             }
         }
-        if job.is_workflow && job.local.has(Marker::Ended) {
+        if job.local.has(Marker::Ended) {
             return Err(stopped());
         }
         Ok(output)
     }
 
     /// Saves the output of a command that has succeeded.
-    async fn deliver(&self, StepOutput { status, mut value, .. }: StepOutput) -> StepResult {
+    async fn deliver(&self, StepOutput { value, .. }: StepOutput) -> StepResult {
         let Self { job, call: (_, name), command, .. } = self;
-        if status.success() {
-            let json =
-                if command.stdout == StdoutUse::Unused { Box::default() } else { encode(&value) };
-            let stored = job.save(Some(Entry::Step(name.clone(), json))).await?;
-            value = stored.filter(|_| !job.is_workflow).map_or(value, |stored| decode(&stored));
-        }
-        Ok((exit_of(status), if command.stdout == StdoutUse::Log { Vec::new() } else { value }))
+        let json =
+            if command.stdout == StdoutUse::Unused { Box::default() } else { encode(&value) };
+        job.save(Some(Entry::Step(name.clone(), json))).await?;
+        Ok((Exit::OK, if command.stdout == StdoutUse::Log { Vec::new() } else { value }))
     }
 
     /// The error of a failed attempt. Its stdout goes to the log, because a replay couldn't give it to the script.

@@ -37,7 +37,7 @@ pub(super) fn local_state(environment: &ProcessEnvironment) -> LocalState {
     }
 }
 
-/// Whether a script under `queue worker --workflow` has started this process.
+/// Whether a script under `queue worker` or `queue run` has started this process.
 pub(crate) fn is_in_workflow(environment: &ProcessEnvironment) -> bool {
     environment.variable(AttemptDir::WORKFLOW_VARIABLE).is_some()
         && local_state(environment).dir.is_some()
@@ -71,7 +71,10 @@ pub(crate) async fn stop_workflow(
             Abort { error: failure.message().to_owned(), kind, is_in_step: local.depth > 0 }
         });
         let is_reported = request_stop(&local, abort);
-        while is_reported && local.dir.as_ref().is_some_and(AttemptDir::has_worker) {
+        // A process that has outlived its attempt has created the directory again, and no worker reads it.
+        let deadline = Instant::now() + STOP_TIMEOUT;
+        let is_heard = || local.has(Marker::ScriptOver) || Instant::now() < deadline;
+        while is_reported && is_heard() && local.dir.as_ref().is_some_and(AttemptDir::has_worker) {
             sleep(PAUSE).await;
         }
         _ = kill_current_process_group(Signal::KILL);
@@ -99,17 +102,13 @@ pub(super) async fn unless_terminated(
         _ = terminate.recv() => {}
         ended = Box::pin(call) => return ended,
     }
-    let is_workflow = is_in_workflow(environment);
-    if is_workflow {
-        let abort = Abort::killed("a step or a wait got SIGTERM".to_owned());
-        request_stop(&local_state(environment), Some(abort));
-    }
+    let abort = Abort::killed("a step or a wait got SIGTERM".to_owned());
+    request_stop(&local_state(environment), Some(abort));
+
     let (script, deadline) = (getpgrp(), Instant::now() + STOP_TIMEOUT);
     while script != getpid() && test_kill_process(script).is_ok() {
         if Instant::now() >= deadline {
-            if is_workflow {
-                _ = kill_current_process_group(Signal::KILL);
-            }
+            _ = kill_current_process_group(Signal::KILL);
             break;
         }
         sleep(SCRIPT_POLL_INTERVAL).await;

@@ -1,4 +1,4 @@
-//! `queue wait-for`, `queue receive` and `queue sleep`: release a job until a signal, a message or a deadline comes.
+//! `queue receive` and `queue sleep`: release a job until a message or a deadline comes.
 
 use std::time::Duration;
 
@@ -19,15 +19,15 @@ use crate::{
     },
     config::ProcessEnvironment,
     queue::{OutcomeKind, StepName, WAIT_TIMEOUT_MS_MAX, WaitStatus},
-    wire::{TOPICS_MAX, WaitRequest},
+    wire::{SavedWait, TOPICS_MAX, WaitRequest},
     worker::{
-        AttemptDir, Marker,
-        script::{CallOutcome, Entry, PAUSE},
+        Marker,
+        script::{CallName, CallOutcome, Entry, NextCall, PAUSE},
     },
 };
 
 const RECEIVE_EXAMPLES: &str = "\
-Examples, in a script under `queue worker --workflow`:
+Examples, in a script under `queue worker`:
   message=$(queue receive first --topic approve --topic reject --max 1d) || {
     queue step remind -- ./remind
     message=$(queue receive second --topic approve --topic reject)
@@ -36,32 +36,26 @@ Examples, in a script under `queue worker --workflow`:
 Prints the oldest message of these topics from `queue send`, as {\"topic\": …, \"value\": …}.
 Exit code 10 if the wait timed out; a later receive can still get the message.";
 
-const EXAMPLES: &str = "\
-Examples, in a script under `queue worker --workflow`:
-  verdict=$(queue wait-for approval --max 1d) || exit
+const SLEEP_EXAMPLES: &str = "\
+Examples, in a script under `queue worker`:
   queue sleep embargo 1h || exit
 
-The worker stops the script and takes other jobs. After the wait, the script starts again from the
-top and skips its saved steps. Exit codes: 10 if wait-for timed out, 9 if the job was released and
-no worker stopped the script within 10 s.";
+The worker stops the script and takes other jobs. After the sleep, the script starts again from the
+top and skips its saved steps.";
 
-/// Release the job until a signal comes, and print the signal's value.
+/// Fail the job, and name the command that replaces this one.
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
 pub(crate) struct WaitForArgs {
-    /// Name of the signal.
-    #[arg(value_name = "NAME", value_parser = StepName::parse)]
-    name: StepName,
-    /// Wait at most this long, from the job's first call [default: no limit].
-    #[arg(long, value_name = "DURATION", value_parser = wait_duration)]
-    max: Option<Duration>,
+    /// The arguments of the removed command.
+    #[arg(hide = true, allow_hyphen_values = true)]
+    words: Vec<String>,
 }
 
 /// Release the job for a time, without using an attempt.
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
+#[command(after_help = SLEEP_EXAMPLES)]
 pub(crate) struct SleepArgs {
-    /// Name of the sleep, unique in the job. A signal of this name ends it early.
+    /// Name of the sleep, unique in the job. `queue wake` ends it early.
     #[arg(value_name = "NAME", value_parser = StepName::parse)]
     name: StepName,
     /// Sleep this long, from the job's first call.
@@ -109,12 +103,17 @@ impl WaitForArgs {
         self,
         session: &Session,
         environment: &ProcessEnvironment,
-        flags: &[(&str, String)],
     ) -> Result<Exit, Failure> {
-        let job = CurrentJob::of(session, environment)?;
-        Wait { call: job.wait_request(&self.name), timeout: self.max, job }
-            .run(environment, flags)
-            .await
+        let name = self.words.first().filter(|word| !word.starts_with('-'));
+        let name = name.map_or("NAME", String::as_str);
+        let failure = Failure::usage(format!(
+            "`queue wait-for` was removed; use `queue receive {name} --topic {name}`, which prints \
+             {{\"topic\": …, \"value\": …}}"
+        ));
+        match CurrentJob::of(session, environment) {
+            Ok(job) => Err(job.misused(failure).await),
+            Err(_) => Err(failure),
+        }
     }
 }
 
@@ -124,7 +123,7 @@ impl SleepArgs {
         session: &Session,
         environment: &ProcessEnvironment,
     ) -> Result<Exit, Failure> {
-        let job = CurrentJob::of(session, environment)?;
+        let job = CurrentJob::of_workflow(session, environment).await?;
         let mut call = job.wait_request(&self.name);
         call.sleep = true;
         Wait { call, timeout: Some(self.duration), job }.run(environment, &[]).await
@@ -142,8 +141,7 @@ impl ReceiveArgs {
         if topics.len() > TOPICS_MAX {
             return Err(Failure::usage(format!("--topic can be given at most {TOPICS_MAX} times")));
         }
-        let job = CurrentJob::of(session, environment)?;
-        job.require_workflow("queue receive").await?;
+        let job = CurrentJob::of_workflow(session, environment).await?;
         let call = WaitRequest { topics, close, ..job.wait_request(&name) };
         Wait { call, timeout: max, job }.run(environment, flags).await
     }
@@ -165,33 +163,17 @@ impl Wait<'_> {
         environment: &ProcessEnvironment,
         flags: &[(&str, String)],
     ) -> Result<Exit, Failure> {
-        let (job, name) = (&self.job, &self.call.name);
+        check_timeout_flag(self.timeout, flags)?;
         let waiting = async {
-            let ended = match check_timeout_flag(self.timeout, flags) {
-                Ok(()) => {
-                    self.call(environment.variable(AttemptDir::KEEP_JOB_VARIABLE).is_some()).await
-                }
-                Err(failure) => Err(failure),
-            };
-            // A script that ignores exit codes must not run past an approval after an error either.
-            if let (Some(_), Err(failure)) = (&job.local.dir, &ended)
-                && !failure.is("released")
-                && !job.is_workflow
-            {
-                let error = format!("it can't wait at `{name}`: {}", failure.message());
-                print_stderr(&format!("error: {error}\n"));
-                job.abort(error, None).await;
-            }
-            match ended? {
+            match self.call().await? {
                 (WaitStatus::Waiting, _) => Err(stopped()),
                 _ if self.call.sleep => Ok(Exit::OK),
                 (WaitStatus::Signalled, value) => print(&format!("{value}\n"))
                     .map(|()| Exit::OK)
                     .map_err(|error| cannot_print(&error)),
                 (WaitStatus::TimedOut, _) => {
-                    let what =
-                        if self.call.topics.is_empty() { "the signal" } else { "a message at" };
-                    let message = format!("the wait for {what} `{name}` has timed out");
+                    let name = &self.call.name;
+                    let message = format!("the wait for a message at `{name}` has timed out");
                     Err(Failure::new(Exit::WAIT_TIMED_OUT, "wait_timed_out", message))
                 }
             }
@@ -199,60 +181,70 @@ impl Wait<'_> {
         unless_terminated(environment, waiting).await
     }
 
-    async fn call(&self, keeps_job: bool) -> Result<WaitEnd, Failure> {
-        let (job, name) = (&self.job, (OutcomeKind::Wait, self.call.name.clone()));
-        let reserved = job.begin(&name, false)?;
-        reserved.mark_used();
-        if keeps_job && !self.call.sleep {
-            print_stderr(&format!("job {} waits for the signal `{}`\n", job.id, name.1));
+    async fn call(&self) -> Result<WaitEnd, Failure> {
+        let (job, call) = (&self.job, (OutcomeKind::Wait, self.call.name.clone()));
+        let _reserved = job.begin(&call, false)?;
+        let known = self.load(&call).await?;
+        if job.keeps_job && !self.call.sleep {
+            print_stderr(&format!("job {} waits for a message at `{}`\n", job.id, call.1));
         }
-        let end = self.until_over(keeps_job).await?;
-        if job.is_workflow {
-            job.end(&name, CallOutcome::WaitEnd)?;
-        }
+        let end = self.until_over(known).await?;
+        job.end(&call, CallOutcome::WaitEnd)?;
         Ok(end)
     }
 
+    /// Reads what the job has saved of this wait. If it is new, returns only once the job may begin it.
+    pub(super) async fn load(&self, call: &CallName) -> Result<Option<SavedWait>, Failure> {
+        let (job, name) = (&self.job, &self.call.name);
+        let mut saved = job.saved(Some(name)).await?;
+        job.release_if_postponed(&saved).await?;
+        let known = saved.waits.remove(name);
+        if known.is_none() {
+            job.proceed(call, NextCall::Wait(name), job.local.begin_step()).await?;
+        }
+        Ok(known)
+    }
+
     /// Waits in this process for as long as a release would lose work: while steps run, or something is unsaved.
-    pub(super) async fn until_over(&self, keeps_job: bool) -> Result<WaitEnd, Failure> {
+    pub(super) async fn until_over(
+        &self,
+        mut known: Option<SavedWait>,
+    ) -> Result<WaitEnd, Failure> {
         let (job, name, began) = (&self.job, &self.call.name, Instant::now());
         let left = || self.timeout.map(|timeout| timeout.saturating_sub(began.elapsed()));
         let (mut call, mut was_refused) = (self.call.clone(), false);
         loop {
-            let is_unchanged = match job.saved(Some(name)).await?.waits.remove(name) {
+            let is_unchanged = match known {
                 Some(wait) if wait.read => return Ok((wait.status, wait.value)),
                 // Only the call itself finds a message.
                 Some(wait) => wait.status == WaitStatus::Waiting && call.topics.is_empty(),
                 None => false,
             };
-            let no_steps = if keeps_job { None } else { job.exclude_branches().await };
-            let keep_lease = job.save(None).await?.is_none()
-                || no_steps.is_none()
-                || std::mem::take(&mut was_refused);
+            let no_steps = job.exclude_branches().await?;
+            let keep_lease =
+                !job.save(None).await? || no_steps.is_none() || std::mem::take(&mut was_refused);
             (call.keep_lease, call.timeout_ms) = (keep_lease, left().map(input::milliseconds));
-            if job.is_workflow {
-                let retry_in = job.calls(|calls| calls.next_retry_in())?;
-                call.wake_in_ms = retry_in.map(|delay| input::milliseconds(delay) + 1);
-                if job.local.has(Marker::ScriptOver) {
-                    return Ok((WaitStatus::Waiting, Box::default()));
-                }
+            let retry_in = job.calls(|calls| calls.next_retry_in())?;
+            call.wake_in_ms = retry_in.map(|delay| input::milliseconds(delay) + 1);
+            if job.local.has(Marker::ScriptOver) {
+                return Ok((WaitStatus::Waiting, Box::default()));
             }
+
             if !(is_unchanged && keep_lease) {
                 match job.retrying(|| job.client.wait(&call)).await {
                     Ok(end) if end.status != WaitStatus::Waiting => {
-                        if job.is_workflow {
-                            job.save(Some(Entry::WaitEnd(name.clone()))).await?;
-                        }
+                        job.save(Some(Entry::WaitEnd(name.clone()))).await?;
                         return Ok((end.status, end.value));
                     }
                     Ok(_) if keep_lease => {}
-                    Ok(_) => return Err(job.until_stopped().await),
+                    Ok(_) => return Err(job.until_stopped(Marker::Released).await),
                     Err(error) if error.is_shortage() => was_refused = !keep_lease,
                     Err(error) => return Err(error.into()),
                 }
             }
             drop(no_steps);
             sleep(left().map_or(PAUSE, |left| left.clamp(PAUSE / 10, PAUSE))).await;
+            known = job.saved(Some(name)).await?.waits.remove(name);
         }
     }
 }
