@@ -398,7 +398,7 @@ fn steps() -> Vec<Route> {
             .fails(&[Code::NotFound, Code::StaleToken, Code::WrongState])
             .with_summary("Returns a job's saved steps, waits and last checkpoint.")
             .of::<JobId>()
-            .query::<SavedQuery>(&["token", "name", "workflow"])
+            .query::<SavedQuery>(&["token", "name", "workflow", "messages"])
             .returns::<SavedResponse>(),
         Route::new(Method::POST, "/work/proceed", CLAIM, proceed::proceed)
             .fails(SAVES)
