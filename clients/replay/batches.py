@@ -39,7 +39,7 @@ async def run_batch(server: Server, client: Client, cases: list[Case]) -> None:
         case.path = folder / f"{folder.name}-{number}"
         case.path.touch()
         case.path.with_suffix(".nodes").write_text(for_shell(case.program))
-    proxy, http, steps = Proxy(server, cases, has_error_types=client.name != "shell"), listener(), listener()
+    proxy, http, steps = Proxy(server, client, cases), listener(), listener()
     env = {"QUEUE_ADDR": f"{HOST}:{http.getsockname()[1]}", "STEP_PORT": str(steps.getsockname()[1])}
     env["CHILD_QUEUE"] = f"{folder.name}-children"
 
@@ -98,15 +98,16 @@ async def _add(server: Server, queue: str, cases: list[Case]) -> None:
 
 
 async def _watch(server: Server, case: Case) -> None:
-    """Wait for a job's end. An operator retries its first failure."""
+    """Wait for a job's end. An operator retries its first failure, and each interrupted step."""
     may_retry = True
     while not case.job:
         job = await server.call(f"GET /work/get/{case.path.name}?wait_ms=20000")
-        if job["state"] == "failed" and may_retry:
-            may_retry = False
+        is_interrupted = job["state"] == "failed" and "was interrupted" in job["error"]
+        if is_interrupted or (job["state"] == "failed" and may_retry):
+            may_retry &= is_interrupted
             case.log(0, "retry")
             await server.call("POST /work/retry", work_id=case.path.name)
-        elif job["state"] in ("completed", "failed", "expired"):
+        elif job["state"] in ("completed", "failed", "expired", "cancelled"):
             case.job = job
 
 

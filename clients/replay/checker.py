@@ -25,7 +25,14 @@ class _Run:
         """Return what the function did and saw, without the parts that may differ between runs."""
         trace = [it._replace(token=0) for it in self.of("call", "outcome", "end")]
         end = next((at for at, it in enumerate(trace) if it.kind == "end"), len(trace))
-        return [it for it in trace[: end + 1] if it.name not in ("removed", "glitch")]
+        # A function may see a value before it is saved. If a crash loses that value, the run's rest doesn't count.
+        lost = self.unsaved_values() if self.was_killed else set()
+        loss = next((at for at, it in enumerate(trace) if it.kind == "outcome" and it.name in lost), len(trace))
+        return [it for it in trace[: min(end + 1, loss)] if it.name not in ("removed", "glitch")]
+
+    def unsaved_values(self) -> set[str]:
+        """Return the steps that succeeded in this run, but weren't saved."""
+        return {it.name for it in self.of("execute") if not is_error(it.value)} - {it.name for it in self.of("save")}
 
     def report(self) -> Event:
         return next(iter(self.of("report")), Event(0, "report"))
@@ -49,6 +56,7 @@ def violations(case: Case, client: Client) -> Iterator[str]:
         same_round = [it for it in runs if it.restarts == restarts]
         yield from _replay(same_round, client.is_ordered or is_sequential(case.program))
         yield from _steps(case, same_round)
+        yield from _starts(case, same_round)
     yield from _children(case, by_token, history)
     yield from _shortage(case, runs, history)
     if not case.job or not runs:
@@ -66,7 +74,13 @@ def _replay(runs: list[_Run], is_ordered: bool) -> Iterator[str]:
             forgotten = previous.report().value.split()
             last_call = "".join(it.name for it in previous.of("call")[-1:])
             raised = [Event(0, "outcome", last_call, it.value) for it in previous.of("end")]
-            if is_ordered and raised and previous.trace()[-2:-1] == raised and last_call not in forgotten:
+            if (
+                is_ordered
+                and raised
+                and previous.report().name != "interrupted"
+                and previous.trace()[-2:-1] == raised
+                and last_call not in forgotten
+            ):
                 yield f"retry: {last_call} failed the job, but doesn't run again"
             outcomes = {name: it for name, it in outcomes.items() if not (name in forgotten and _is_unsuccessful(name, it))}
             changed = (at for at, it in enumerate(longest) if it.kind != "call" and it.name not in outcomes)
@@ -155,6 +169,43 @@ def _steps(case: Case, runs: list[_Run]) -> Iterator[str]:
             is_excused = bool(executions) and (is_rejected or bool(run.of("unsaved")))
             if has_ended and Event(0, "call", name) in run.trace() and not (is_saved or is_excused):
                 yield f"unfinished: {name} was called, but not saved before `{run.report().name}`"
+
+
+def _starts(case: Case, runs: list[_Run]) -> Iterator[str]:
+    """Check that a step runs only after the server has recorded its start and all values that it may depend on.
+
+    A step with one attempt runs again only after an operator's retry, and only a crash interrupts it.
+    """
+    single = {it["name"] for it in walk(case.program) if it["op"] == "step" and it["attempts"] == 1}
+    executed, cut_off = set[str](), set[str]()
+    for run in runs:
+        if run.follows_retry:
+            executed.clear()
+        started, seen, unsaved, is_marked = set[str](), set[str](), set[str](), False
+        for _, kind, name, value in run.events:
+            if kind == "started":
+                started.add(name)
+            elif kind == "save":
+                unsaved.discard(name)
+            elif kind == "outcome":
+                seen.add(name)
+            elif kind == "unsaved":
+                is_marked = name == "True"
+            elif kind == "stopped":
+                yield f"stopped: the code hasn't changed, but {value}"
+            elif kind == "interrupted" and name not in single & cut_off:
+                yield f"interrupted: {name} has several attempts, or no crash has interrupted it"
+            elif kind == "execute":
+                if name not in started:
+                    yield f"start: {name} ran without the server's permission"
+                if seen & unsaved and not is_marked:
+                    yield f"start: {name} ran before {sorted(seen & unsaved)} was saved"
+                if name in single & executed:
+                    yield f"repeat: {name} has one attempt, but ran again"
+                executed.add(name)
+                unsaved |= set() if is_error(value) else {name}
+        if run.was_killed or run.of("rejected"):
+            cut_off |= started - {it.name for it in run.of("save")}
 
 
 def _end(case: Case, runs: list[_Run], client: Client) -> Iterator[str]:

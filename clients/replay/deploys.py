@@ -1,14 +1,10 @@
-"""Changes a strict workflow's code while its job runs. The job's steps must be those of a single path, or it must stop."""
+"""Changes a workflow's code while its job runs. The job's steps must be those of a single path, or it must stop."""
 
 from collections.abc import Iterator
 from copy import deepcopy
 
 from cases import Case, is_error
-from processes import Client
-from programs import Generator, Node, is_sequential, node, walk
-
-#: The clients that have strict workflows.
-STRICT = ("python", "asyncio", "typescript")
+from programs import Generator, Node, node, walk
 
 
 class DeployGenerator(Generator):
@@ -42,19 +38,11 @@ class DeployGenerator(Generator):
         parent["children"] = children
 
 
-def _sleeps(program: Node) -> set[tuple[str, frozenset[str]]]:
-    """Return the name of each sleep, with the names before it."""
-    names = [it["name"] for it in walk(program) if "name" in it]
-    return {(name, frozenset(names[:at])) for at, name in enumerate(names) if name.startswith("sleep")}
-
-
-def violations(case: Case, client: Client) -> Iterator[str]:
+def violations(case: Case) -> Iterator[str]:
     """Yield everything that is wrong with a case that has run."""
-    # Threads have no order, so only their end is checked.
-    is_ordered = client.is_ordered or is_sequential(case.program)
-    done, calls, deployed, has_left = dict[str, str](), dict[int, set[str]](), set[int](), False
     old, new = case.program["children"]
-    moved = _sleeps(new) - _sleeps(old)
+    done, begun, calls = dict[str, str](), set[str](), dict[int, set[str]]()
+    deployed, has_left = set[int](), False
     for token, kind, name, value in case.history():
         if kind == "begin":
             calls[token] = set()
@@ -67,18 +55,16 @@ def violations(case: Case, client: Client) -> Iterator[str]:
         elif kind == "retry":  # It may forget errors.
             done = {name: it for name, it in done.items() if not is_error(it)}
         elif kind == "execute":
-            if is_ordered and (missed := done.keys() - calls[token]):
+            if name not in begun and (missed := done.keys() - calls[token]):
                 yield f"path: run {token} executes {name}, but hasn't called {sorted(missed)}"
             done[name] = value
-        if token in deployed:
-            has_left |= kind == "execute" or (kind, name) == ("report", "page")
-            # A sleep that the deploy added or moved is saved like a step.
-            if kind == "waited" or (kind, name) == ("report", "wait"):
-                has_left |= any(sleep in calls[token] for sleep, _ in moved)
-    may_stop = old != new and (has_left or max(calls, default=0) in deployed)
+            begun.add(name)
+        elif kind == "stopped" and (old == new or not (has_left or token in deployed)):
+            yield f"stopped: run {token} hadn't left the job's path, but {value}"
+        elif kind == "interrupted":
+            yield f"interrupted: no worker has crashed, but {name} has no outcome"
+        has_left |= token in deployed and kind in ("execute", "page")
     if not case.job:
         yield "stuck: the job never ends"
     elif case.job["state"] == "completed" and (missed := done.keys() - calls[max(calls)]):
         yield f"path: the job has completed, but its last run hasn't called {sorted(missed)}"
-    elif case.job["state"] == "failed" and "strict job can't" in case.job["error"] and not may_stop:
-        yield f"stopped: the job hadn't left its path, but {case.job['error']}"

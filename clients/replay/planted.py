@@ -30,10 +30,11 @@ class Bug(NamedTuple):
         return copy
 
 
+_UNSAVED_ERROR = "is_final:\n                await self.saves.save_outcome(call.name, field)", "is_final:"
 BUGS = [
     # A step's final error is raised, but not saved.
-    Bug("python", "outcome", "await self.saves.save_outcome(call.name, field)", "pass"),
-    Bug("asyncio", "outcome", "await self.saves.save_outcome(call.name, field)", "pass"),
+    Bug("python", "outcome", *_UNSAVED_ERROR),
+    Bug("asyncio", "outcome", *_UNSAVED_ERROR),
     Bug("typescript", "outcome", 'await this.store.save({ kind: "outcome", verb: "save",', "void ({"),
     # Outcomes are replayed in the order of the calls.
     Bug(
@@ -45,7 +46,7 @@ BUGS = [
     Bug("typescript", "order", "other.position <= position", "true"),
     # The job ends without waiting for its other branches.
     Bug("asyncio", "unfinished", "await self.calls.until(lambda: not self.scheduler.open)", "pass"),
-    Bug("typescript", "unfinished", "await this.scheduler.until(() => !this.scheduler.hasSteps);", ""),
+    Bug("typescript", "unfinished", "await this.#scheduler.until(() => !this.#scheduler.hasSteps);", ""),
     # Children's outcomes come in the wrong order.
     Bug("python", "rows", 'for row in page["items"]:', 'for row in reversed(page["items"]):'),
     Bug("typescript", "rows", "this.#value.items.filter(", "this.#value.items.toReversed().filter("),
@@ -55,10 +56,10 @@ BUGS = [
     Bug("python", "branch", "for it in failed if self._turn_at_call", "for it in failed if it.is_set or self._turn_at_call"),
     # A parent waits under a name that its children don't signal.
     Bug("python", "stuck", "if is_added:", "call.name += '-other'\n        if is_added:"),
-    # A strict run starts new steps although it has left the job's path.
-    Bug("python", "path", "await self._stop_unless_threaded(call)", "pass"),
-    Bug("asyncio", "path", "await self._stop_unless_threaded(call)", "pass"),
-    Bug("typescript", "path", "if (this.#isStrict && this.#replay.required.size > 0)", "if (false)"),
+    # A run reports that it has caught up, without asking.
+    Bug("python", "path", "self._is_caught_up = False", "self._is_caught_up = True"),
+    Bug("asyncio", "path", "self._is_caught_up = False", "self._is_caught_up = True"),
+    Bug("typescript", "path", "#isCaughtUp = false", "#isCaughtUp = true"),
 ]
 
 if __name__ == "__main__":

@@ -127,7 +127,10 @@ class Client:
     name: str
     folder: Path
     binary: Path
-    is_strict: bool = False
+    #: Whether its programs change while they run.
+    has_deploys: bool = False
+    #: Whether the proxy disables the server's check of the path.
+    is_unchecked: bool = False
 
     @property
     def is_compiled(self) -> bool:
@@ -151,7 +154,7 @@ class Client:
             (folder / "queue").unlink(missing_ok=True)
             (folder / "queue").symlink_to(self.binary)
             env["PATH"] = f"{folder}:{os.environ['PATH']}"
-            flags = ["--slots", slots, "--no-gossip", "--workflow"]
+            flags = ["--slots", slots, "--no-gossip"]
             command = [self.binary, "worker", folder.name, *flags, "--", "bash", _INTERPRETERS / "worker.sh"]
         elif self.is_compiled:
             command = [_built_go() if self.name == "go" else self.binary.parent / "examples/replay-worker", *command]
@@ -160,5 +163,4 @@ class Client:
         else:
             env["PYTHONPATH"] = str(self.folder / "python/src")
             command = [sys.executable, _INTERPRETERS / "worker.py", "async" if self.is_ordered else "sync", *command]
-        env["STRICT"] = "1" * self.is_strict
         return Process(command, folder / "worker.log", GORACE="halt_on_error=1", **env)

@@ -43,7 +43,7 @@ class Generator:
         parts.insert(random.randint(0, len(parts)), self._step())
         if random.random() < 0.2:  # An error outside steps, once.
             parts.insert(random.randint(1, len(parts)), node("glitch"))
-        if random.random() < 0.2:  # A deployment removes this step after its first call.
+        if random.random() < 0.2:  # A deployment removes this step after its first call, and declares it as changed.
             parts.insert(int(is_sequential(parts[0])), node("removed", node("step", name="removed", attempts=None)))
         if random.random() < 0.2:
             parts.append(node("restart"))
@@ -61,6 +61,9 @@ class Generator:
     def _wait(self) -> Node:
         random = self._random
         op = random.choice(["sleep", "wait", "receive", "receive"])
+        if op == "wait":  # It has no timeout. The proxy sends its message once the job waits.
+            name = self._name(op)
+            return node("receive", name=name, ms=None, topics=[name], close=False)
         ms = random.choice([0, 20, 100])
         return node(op, name=self._name(op), ms=ms, topics=random.sample(TOPICS, random.randint(1, 2)), close=False)
 
@@ -97,16 +100,15 @@ def for_shell(program: Node) -> str:
                 return f"step {it['name']}" + (f" --max-attempts {it['attempts']}" if it["attempts"] else "")
             case "sleep":
                 return f"sleep {it['name']} {it['ms']}ms"
-            case "wait":
-                return f"wait-for {it['name']}"
             case "call" | "gather":
                 limit = f" --max {it['ms']}ms" if it["ms"] else ""
                 return f"gather {it['name']} {it['size']} {'allows' if it['allows_failures'] else 'raises'}{limit}"
             case "receive":
-                return f"receive {it['name']} --max {it['ms']}ms --topic {' --topic '.join(it['topics'])}" + " --close" * bool(
-                    it["close"]
-                )
+                limit = "" if it["ms"] is None else f" --max {it['ms']}ms"
+                return f"receive {it['name']}{limit} --topic {' --topic '.join(it['topics'])}" + " --close" * bool(it["close"])
         children = " ".join(str(numbers[id(child)]) for child in it["children"])
+        if it["op"] == "deploy":
+            return f"deploy {children} {it['runs'][0]} {it['runs'][1]}"
         return f"{it['op']} {children}" + (" rethrows" if it["op"] == "try" and it["rethrows"] else "")
 
     return "\n".join(map(line, walk(program)))

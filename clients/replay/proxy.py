@@ -8,7 +8,7 @@ from time import monotonic
 from typing import Any
 
 from cases import ERROR_RATE, Case
-from processes import HOST, Server, message, read_message
+from processes import HOST, Client, Server, message, read_message
 from programs import SETS, TOPICS
 
 #: The faults, and patterns of the requests at which they can occur.
@@ -17,8 +17,8 @@ FAULTS = {
     "kill-after": "(?!execute).*",
     "drop": "(?!execute).*",  # The response is lost.
     "drain": ".*",
-    "shortage": "save|backoff|page",  # The next few saves and pages of children are rejected.
-    "shortage-kill": "save|backoff|page",  # The worker dies before the shortage ends.
+    "shortage": "save|proceed-save|backoff|page",  # The next few saves and pages of children are rejected.
+    "shortage-kill": "save|proceed-save|backoff|page",  # The worker dies before the shortage ends.
     "shutdown": "execute",  # SIGTERM reaches the worker, its scripts and their steps.
     "age": "backoff",  # A step's backoff exceeds the queue's maximum age.
 }
@@ -26,15 +26,18 @@ _PATTERNS = FAULTS | {"none": ""}
 MAX_AGE_MS = 6000
 #: How long a job is released in a shortage. The clients' own 5 s would only slow the test down.
 _SHORTAGE_DELAY_MS = 50
+#: An operator cancels a job that was stopped this often. A deploy that is rolled back lasts at most two runs.
+_STOPS_MAX = 4
 _STATUSES = {"disk_full": "503 Service Unavailable", "queue_full": "429 Too Many Requests"}
 
 
 class Proxy:
     """Serves one worker process at a time. Jobs are held at their requests, so that one signal interrupts many jobs."""
 
-    def __init__(self, server: Server, cases: list[Case], *, has_error_types: bool) -> None:
+    def __init__(self, server: Server, client: Client, cases: list[Case]) -> None:
         self._server, self._cases = server, {it.path.name: it for it in cases}
-        self._errors = ["error"] * 4 + ["refuse", "retry"] * has_error_types
+        self._errors = ["error"] * 4 + ["refuse", "retry"] * (client.name != "shell")
+        self._is_unchecked = client.is_unchecked
         #: Each job's future says whether the worker survived.
         self.held: dict[Case, asyncio.Future[bool]] = {}
         #: asyncio itself keeps only weak references to these tasks.
@@ -100,12 +103,16 @@ class Proxy:
         """Return the job, the kind and the fields of each call in a request."""
         if found := re.match(r"GET /work/(saved|children)/([\w-]+)\S*token=(\d+)", head.decode()):
             return [(self._cases[found[2]], "read" if found[1] == "saved" else "rows", {"token": found[3]})]
-        if not (found := re.match(r"POST /work/(save|wait|start|release|restart|fail|complete|children)", head.decode())):
+        if not (
+            found := re.match(r"POST /work/(proceed|save|wait|start|release|restart|fail|complete|children)", head.decode())
+        ):
             return []
         kind, fields = found[1], json.loads(body)
         if kind == "children":
             return [(self._cases[fields["work_id"]], "page", fields)]
-        if kind == "save" and "step" not in fields:
+        if kind == "proceed" and fields.get("save"):
+            kind = "proceed-save"
+        elif kind == "save" and "step" not in fields:
             kind = "checkpoint"
         elif kind == "save" and "error" in fields and not fields["error"].get("final"):
             kind = "backoff"
@@ -121,7 +128,8 @@ class Proxy:
         faults = [await self._arrive(case, kind, fields["token"]) for case, kind, fields in calls]
         (case, kind, fields), sent = calls[0], b"".join(request)
         if "shortage" in faults and (code := await self._rejection(case, kind, fields)):
-            case.log(fields["token"], "rejected", fields.get("step") or fields["name"], "items" * bool(fields.get("items")))
+            name = fields["save"]["step"] if kind == "proceed-save" else fields.get("step") or fields["name"]
+            case.log(fields["token"], "rejected", name, "items" * bool(fields.get("items")))
             error = {"error": "no space", "code": code, "retryable": True, "applied": "no", "details": {}}
             return message(f"HTTP/1.1 {_STATUSES[code]}", error)
         if "shortage" in faults and kind == "page":  # Only a prefix fits.
@@ -131,6 +139,8 @@ class Proxy:
         if "age" in faults:
             fields["error"]["retry_in_ms"] = MAX_AGE_MS + 1000
             sent = message("POST /work/save HTTP/1.1", fields)
+        if self._is_unchecked and kind.startswith("proceed") and not fields.get("caught_up"):
+            sent = message("POST /work/proceed HTTP/1.1", fields | {"changed": ["*"]})
         upstream.write(sent)
         head, body = await read_message(responses)
         if not head:
@@ -149,7 +159,7 @@ class Proxy:
 
     async def _rejection(self, case: Case, kind: str, fields: Any) -> str | None:
         """Return the code with which a cluster that is short of space rejects a request, if it does."""
-        if kind not in ("save", "backoff", "wait", "page") or fields.get("keep_lease"):
+        if kind not in ("save", "proceed-save", "backoff", "wait", "page") or (kind == "wait" and fields.get("keep_lease")):
             return None
         # A severe shortage also rejects empty pages, and the saves of a job with an unread set.
         is_severe = case.random("severity", case.at).random() < 0.25
@@ -190,8 +200,7 @@ class Proxy:
         if (random := case.random("message", number)).random() < 0.15 and "receive" in str(case.program):
             topic, value = random.choice(TOPICS), f"message-{number}"
             for _ in range(random.randint(1, 2)):
-                sent = await self._server.call("POST /work/send", work_id=case.path.name, topic=topic, value=value, key=value)
-                case.log(0, "unsent" if "code" in sent else "sent", value, sent.get("code", topic))
+                await self._send(case, topic, value)
         return fault
 
     async def _hold(self, *cases: Case) -> None:
@@ -205,6 +214,8 @@ class Proxy:
             case.log(token, "refused", kind, response["code"])
         elif kind in ("save", "backoff", "checkpoint"):
             case.log(token, kind, fields.get("step", ""))
+        elif kind.startswith("proceed"):
+            await self._record_proceed(case, fields, response)
         elif kind == "page":
             case.log(token, "page", fields["name"], "items" * bool(fields.get("items")))
         elif kind == "start" and "unsaved" in fields:
@@ -218,10 +229,31 @@ class Proxy:
             if not fields.get("keep_lease"):
                 case.log(token, "report", "wait")
             if fields["name"].startswith("wait"):
-                await self.signal(case, fields["name"])
+                await self._end_wait(case, fields["name"])
 
-    async def signal(self, case: Case, name: str) -> None:
-        """End a wait. The value differs after a restart, or the signal would be a duplicate."""
-        restarts = max(it.name for it in case.history() if it.kind == "begin")
-        value = f"signal-{restarts}{case.random(name).randrange(10)}"
-        await self._server.call("POST /work/signal", work_id=case.path.name, name=name, value=value)
+    async def _record_proceed(self, case: Case, fields: Any, response: Any) -> None:
+        token, job = fields["token"], case.path.name
+        if fields.get("save"):
+            case.log(token, "save", fields["save"]["step"])
+        if response["status"] == "allowed" and fields.get("step"):
+            case.log(token, "started", fields["step"])
+        elif response["status"] == "stopped" and "was interrupted" in response["reason"]:
+            case.log(token, "report", "interrupted")
+            case.log(token, "interrupted", fields["step"])
+        elif response["status"] == "stopped":
+            case.log(token, "report", "stopped")
+            case.log(token, "stopped", "path", response["reason"])
+            # The server itself tries again after the first stop. Its later delays would only slow the test down.
+            stops = {it.token for it in case.history() if it.kind == "stopped"}
+            if len(stops) > 1:
+                await self._server.call(f"POST /work/{'retry' if len(stops) < _STOPS_MAX else 'cancel'}", work_id=job)
+
+    async def _end_wait(self, case: Case, name: str) -> None:
+        """Send the message of a receive without a timeout. Its number differs from all others, also after a restart."""
+        restarts = max(int(it.name) for it in case.history() if it.kind == "begin")
+        value = f"message-{restarts + 1}{int(name.removeprefix('wait')):04}"
+        await self._send(case, name, value)
+
+    async def _send(self, case: Case, topic: str, value: str) -> None:
+        sent = await self._server.call("POST /work/send", work_id=case.path.name, topic=topic, value=value, key=value)
+        case.log(0, "unsent" if "code" in sent else "sent", value, sent.get("code", topic))

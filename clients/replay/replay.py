@@ -29,7 +29,7 @@ from proxy import FAULTS
 
 
 def _case(client: Client, seed: int, fault: str = "none", at: int = 0) -> Case:
-    kind = deploys.DeployGenerator if client.is_strict else Generator
+    kind = deploys.DeployGenerator if client.has_deploys else Generator
     generator = kind(seed, has_races=client.has_races)
     return Case(seed, generator.program(), fault, at)
 
@@ -64,22 +64,24 @@ class _Test:
         return cases
 
     def _judge(self, client: Client, cases: list[Case], expected: str | None = None) -> bool:
-        check = deploys.violations if client.is_strict else violations
-        found = {case: texts for case in cases if (texts := list(check(case, client)))}
+        checked = {it: list(deploys.violations(it) if client.has_deploys else violations(it, client)) for it in cases}
+        found = {case: texts for case, texts in checked.items() if texts}
         if expected:
             caught = [it for texts in found.values() for it in [it for it in texts if it.startswith(f"{expected}:")][:1]]
             print(f"{client.name}: {len(caught)} of {len(cases)} jobs show the expected bug", *caught[:1], sep="; ")
             return bool(caught)
         for case, texts in list(found.items())[:10]:
             print(f"{texts[0]}\n  history: {case.path}")
-            if client.is_strict:
+            if client.has_deploys:
                 print(f"  replay.py deploy {client.name} --seed {case.seed} --programs 1")
             else:
                 print(f"  replay.py one {client.name} --seed {case.seed} --fault {case.fault} --at {case.at}")
         for case in list(found)[:1]:
             print(for_shell(case.program), case.path.read_text(), sep="\n\n")
         faults = Counter("none" if it.interrupted_at is None else it.fault for it in cases)
-        print(f"{client.name}: {len(found)} of {len(cases)} jobs are wrong; faults: {dict(sorted(faults.items()))}", flush=True)
+        stops = Counter(kind for case in cases for kind in {it.kind for it in case.history()} & {"stopped", "interrupted"})
+        counts = dict(sorted(faults.items())) | stops
+        print(f"{client.name}: {len(found)} of {len(cases)} jobs are wrong; faults and stops: {counts}", flush=True)
         return not found
 
     async def one(self, client: Client) -> bool:
@@ -125,16 +127,21 @@ class _Test:
             return await self._run(server, client, [_case(client, seed + turn * len(self._seeds)) for seed in self._seeds])
 
     async def deploy(self, client: Client) -> bool:
-        """Change the code of strict workflows while they run."""
-        client = replace(client, is_strict=True)
-        return client.name not in deploys.STRICT or self._judge(client, await self._uninterrupted(client))
+        """Change the code of workflows while they run."""
+        client = replace(client, has_deploys=True)
+        return self._judge(client, await self._uninterrupted(client))
+
+    async def unchecked(self, client: Client) -> bool:
+        """Deploy without the server's check, and expect a job to take two paths."""
+        client = replace(client, has_deploys=True, is_unchecked=True)
+        return self._judge(client, await self._uninterrupted(client), "path")
 
     async def planted(self, client: Client) -> bool:
         """Expect the checker to find each planted bug within ten rounds of programs."""
         results = []
         for bug in (it for it in BUGS if it.client == client.name):
             folder = bug.plant(client.folder, Path(tempfile.mkdtemp(dir=self._folder)))
-            faulty = replace(client, folder=folder, is_strict=bug.check == "path")
+            faulty = replace(client, folder=folder, has_deploys=bug.check == "path")
             for turn in range(10):  # The rarest bug shows in one of a hundred programs.
                 if is_caught := self._judge(faulty, await self._uninterrupted(faulty, turn), bug.check):
                     break

@@ -39,10 +39,9 @@ async function work(job) {
     log("call", name);
     if (op === "step") return job.step(name, () => execute(name), ...(attempts ? [{ maxAttempts: attempts }] : []));
     if (op === "sleep") return job.sleep(name, ms).then(() => "slept");
-    if (op === "wait") return job.waitFor(name);
     try {
       if (op !== "receive") return await runSet(node);
-      return (await job.receive(name, topics, { timeoutMs: ms, close })).value;
+      return (await job.receive(name, topics, { ...(ms !== null && { timeoutMs: ms }), close })).value;
     } catch (error) {
       if (error instanceof quorate.WaitTimedOut) return "timeout";
       throw error;
@@ -111,4 +110,4 @@ async function work(job) {
   return logged(evaluate(job.payload), "end completed", "end failed");
 }
 
-void new quorate.Worker(queue, work, { concurrency: Number(slots), workflow: true, ...(process.env.STRICT && { strict: true }) }).run();
+void new quorate.Worker(queue, work, { concurrency: Number(slots), workflow: true, changed: ["removed"] }).run();

@@ -24,6 +24,7 @@ type node struct {
 	Children        []node
 	Attempts, Size  int
 	Ms              *int
+	Runs            [2]int
 	Topics          []string
 	Close, Rethrows bool
 	AllowsFailures  bool `json:"allows_failures"`
@@ -127,8 +128,6 @@ func (r run) call(ctx context.Context, n node) (string, error) {
 		return quorate.Step(ctx, n.Name, func(context.Context) (string, error) { return r.execute(n.Name) }, options...)
 	case "sleep":
 		return "slept", quorate.Sleep(ctx, n.Name, timeout)
-	case "wait":
-		return quorate.WaitFor[string](ctx, n.Name, quorate.Forever)
 	case "receive":
 		if n.Close {
 			receive = quorate.ReceiveOrClose[string]
@@ -141,6 +140,12 @@ func (r run) call(ctx context.Context, n node) (string, error) {
 
 func (r run) evaluate(ctx context.Context, n node) (value string, err error) {
 	switch n.Op {
+	case "deploy":
+		if runs := strings.Count(string(must(os.ReadFile(r.ID))), " begin "); runs < n.Runs[0] || runs >= n.Runs[1] {
+			return r.evaluate(ctx, n.Children[0])
+		}
+		r.log("deployed")
+		return r.evaluate(ctx, n.Children[1])
 	case "sequence":
 		for _, part := range n.Children {
 			word, err := r.evaluate(ctx, part)
@@ -220,6 +225,6 @@ func main() {
 		r.log("begin", restarts, job.Attempt)
 		value, err := r.evaluate(ctx, job.Args)
 		return r.logged(value, err, "end completed", "end failed")
-	})
+	}, quorate.Changed("removed"))
 	must(0, worker.Run(ctx))
 }

@@ -64,8 +64,6 @@ class _Run:
                 return job.step(name, execute, f"{self.job.id} {self.job.token} {name}\n".encode())
             case "sleep":
                 return self.job.sleep(name, node["ms"] / 1000)
-            case "wait":
-                return self.job.wait_for(name)
             case "call" | "gather":
                 payloads = (f"{self.job.id} {self.job.restarts}/{name}/{index}" for index in range(node["size"]))
                 items = [{"queue": os.environ["CHILD_QUEUE"], "payload": it} for it in payloads]
@@ -73,7 +71,7 @@ class _Run:
                     return self.job.call(name, items[0])
                 timeout = node["ms"] and node["ms"] / 1000
                 return self.job.gather(name, items, timeout=timeout, allow_failures=node["allows_failures"])
-        return self.job.receive(name, node["topics"], timeout=node["ms"] / 1000, close=node["close"])
+        return self.job.receive(name, node["topics"], timeout=node["ms"] and node["ms"] / 1000, close=node["close"])
 
     def is_first(self, event: str) -> bool:
         return event not in Path(self.job.id).read_text()
@@ -116,7 +114,7 @@ class _Run:
             case "restart" if self.job.last_checkpoint() != 7:
                 self.log("end", "restart")
                 self.job.restart(7)
-            case "step" | "sleep" | "wait" | "receive" | "call" | "gather":
+            case "step" | "sleep" | "receive" | "call" | "gather":
                 try:
                     with self.logging_errors("outcome", node["name"]):
                         value = self.call(node, _execute)
@@ -168,7 +166,7 @@ class _Run:
             case "restart" if await self.job.last_checkpoint() != 7:
                 self.log("end", "restart")
                 await self.job.restart(7)
-            case "step" | "sleep" | "wait" | "receive" | "call" | "gather":
+            case "step" | "sleep" | "receive" | "call" | "gather":
                 try:
                     with self.logging_errors("outcome", node["name"]):
                         value = await self.call(node, _execute_async)
@@ -209,7 +207,5 @@ async def _work_async(job: Any) -> str:
 
 if __name__ == "__main__":
     mode, queue, slots = sys.argv[1:]
-    options: dict[str, Any] = {"workflow": True}
-    options |= {"strict": True} if os.environ["STRICT"] else {}
     function = _work if mode == "sync" else _work_async
-    quorate.Worker(function, queue, concurrency=int(slots), **options).run()
+    quorate.Worker(function, queue, concurrency=int(slots), workflow=True, changed=["removed"]).run()

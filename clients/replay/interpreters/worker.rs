@@ -27,6 +27,7 @@ struct Node {
     size: usize,
     allows_failures: bool,
     rethrows: bool,
+    runs: [usize; 2],
 }
 
 fn log(job: &Claimed, event: &str) -> Result<(), Failure> {
@@ -94,7 +95,6 @@ async fn call(job: &Claimed, node: &Node) -> Word {
         }
         ("step", None) => return job.step(name, || execute(job, name)).await,
         ("sleep", _) => return job.sleep(name, timeout).await.map(|()| "slept".to_owned()),
-        ("wait", _) => return Ok(job.wait_for(name, Duration::MAX).await?.unwrap_or_default()),
         ("receive", _) if node.close => job.receive_or_close(name, &topics, timeout).await?,
         ("receive", _) => job.receive(name, &topics, timeout).await?,
         _ => return run_set(job, node, timeout).await,
@@ -110,6 +110,14 @@ fn evaluate<'run>(
         let (child, mut value) =
             (|index: usize| evaluate(job, &node.children[index]), String::new());
         match node.op.as_str() {
+            "deploy" => {
+                let runs = fs::read_to_string(job.work_id.as_str())?.matches(" begin ").count();
+                let is_deployed = (node.runs[0]..node.runs[1]).contains(&runs);
+                if is_deployed {
+                    log(job, "deployed")?;
+                }
+                value = child(usize::from(is_deployed)).await?;
+            }
             "sequence" => {
                 for index in 0..node.children.len() {
                     value += &child(index).await?;
@@ -165,5 +173,6 @@ async fn main() -> Result<(), Box<dyn Error>> {
     };
     let name = format!("rust-{}", std::process::id());
     let claim = ClaimRequest { queues: vec![queue.parse()?], ..ClaimRequest::new(name.parse()?) };
-    Ok(Worker::new(&Client::from_env()?, claim).concurrency(slots.parse()?).run(work).await?)
+    let worker = Worker::new(&Client::from_env()?, claim).concurrency(slots.parse()?);
+    Ok(worker.changed(&["removed"]).run(work).await?)
 }

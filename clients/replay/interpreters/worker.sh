@@ -25,7 +25,7 @@ call() {
     step:*) log outcome "$2" "error-$code" && return $code ;;
     sleep:0) value=slept ;;
     receive:10) value="timeout" ;;
-    *:0) [[ $value =~ (message|signal)-[0-9]+ ]] && value=${BASH_REMATCH[0]} ;;
+    *:0) [[ $value =~ message-[0-9]+ ]] && value=${BASH_REMATCH[0]} ;;
     *) return $code ;;
   esac
   log outcome "$2" "$value"
@@ -56,6 +56,10 @@ evaluate() {
   # shellcheck disable=SC2086
   set -- ${nodes[$1]}
   case $1 in
+    deploy)
+      value=$(grep -c ' begin ' "$QUEUE_WORK_ID")
+      if (($4 <= value && value < $5)); then log deployed && evaluate "$3"; else evaluate "$2"; fi
+      ;;
     sequence) for child in "${@:2}"; do evaluate "$child" || return; done ;;
     if)
       value=$(evaluate "$2") || return
@@ -91,6 +95,7 @@ evaluate() {
   esac
 }
 
+queue changed removed || exit
 mapfile -t nodes <"$QUEUE_WORK_ID.nodes"
 log begin "${QUEUE_RESTARTS:-0}" "$QUEUE_ATTEMPT"
 result=$(evaluate 0)
