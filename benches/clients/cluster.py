@@ -104,11 +104,11 @@ def wait_until(condition: Callable[[], Any], what: str, seconds: float = 60) -> 
 class Cluster:
     """Three voters, or one, with an empty queue. They end with the `with` block, and their data goes."""
 
-    def __init__(self, *, is_closed: bool = False, is_single: bool = False, domain: str = "") -> None:
+    def __init__(self, *, is_closed: bool = False, is_single: bool = False, domain: str = "", program: str = "") -> None:
         """With a `domain`, voter 1 is `n1.DOMAIN`, and a voter with an empty directory joins again by itself."""
         self._hosts = {voter: f"n{voter}.{domain}" if domain else "127.0.0.1" for voter in VOTERS}
         self._numbers = VOTERS[:1] if is_single else VOTERS
-        self._program = built("--package", "quorate", variable="QUEUE_BIN")
+        self._program = program or built("--package", "quorate", variable="QUEUE_BIN")
         self._home = tempfile.TemporaryDirectory(prefix="queue-bench-")
         self._voters: dict[int, subprocess.Popen[bytes]] = {}
         self.address = ",".join(f"http://{self._hosts[voter]}:{PORT + voter}" for voter in self._numbers)
