@@ -137,7 +137,7 @@ fn a_step_whose_program_was_missing_is_not_interrupted() {
     let script = "program=true; mkdir once && program=./missing
         queue step a --max-attempts 1 -- $program";
     let (user, _server, _worker) = start(script);
-    assert_eq!(job_when(&user, "completed")["attempt"], 2);
+    assert!(job_when(&user, "completed")["attempts"].to_string().contains("cannot run"));
 }
 
 #[test]

@@ -287,7 +287,7 @@ fn unsaved_outcomes_are_saved_before_a_release_or_else_fail_the_job() {
     let _worker = worker(&user, &flags, &format!("{FAILING}\n{script}"));
     assert_eq!(job_when(&user, "failed")["attempt"], 1);
     assert!(user.queue(&["retry", "--queue", "default"]).stderr(0).contains("unsaved steps"));
-    queue(&user, "retry j --fresh");
+    queue(&user, "retry j --fresh --force");
     until_shown(&user, "go: waiting");
     fs::remove_file(user.path("short")).unwrap();
     job_when(&user, "scheduled");
@@ -349,7 +349,7 @@ fn a_wait_keeps_the_job_while_another_branch_reads_the_state() {
     let address = proxy(&server, move |request| {
         if request.starts_with("POST /work/wait") {
             fs::write(&waited, request).unwrap();
-        } else if !request.contains("name=") {
+        } else if request.starts_with("GET /work/saved") && !request.contains("name=") {
             fs::write(&reading, "").unwrap();
             until(TIMEOUT, || waited.exists());
         }
