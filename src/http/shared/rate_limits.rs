@@ -245,6 +245,7 @@ fn passes(path: &str) -> Enforcement {
         | "/work/complete_batch"
         | "/work/fail"
         | "/work/release"
+        | "/work/proceed"
         | "/work/save"
         | "/work/wait"
         | "/work/restart"
@@ -277,7 +278,8 @@ mod tests {
         assert_eq!(accepted, 11);
         let refused = take("/work/add").unwrap_err();
         assert_eq!((refused.code, refused.retry_after_ms()), (Code::RateLimited, Some(100)));
-        for path in ["/work/complete", "/work/save", "/work/wait", "/work/restart"] {
+        for path in ["/work/complete", "/work/proceed", "/work/save", "/work/wait", "/work/restart"]
+        {
             assert_eq!(take(path), Ok(()));
         }
         assert!(take("/work/wake").is_err() && take("/work/send").is_err());
