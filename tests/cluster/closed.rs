@@ -210,7 +210,7 @@ fn only_a_server_with_the_key_and_its_own_name_is_a_peer() {
 /// The calls that a token for some queues allows, as far as its scopes do.
 const OF_SINGLE_JOBS: &str = "/aws-key /openapi.json /work/add /work/add_batch /work/cancel /work/claim /work/claim_batch \
     /work/complete /work/complete_batch /work/count /work/fail /work/get/{work_id} /work/heartbeat /work/release \
-    /work/save /work/saved/{work_id} /work/wait /work/signal /work/send /work/restart /work/announce \
+    /work/save /work/saved/{work_id} /work/wait /work/proceed /work/wake /work/send /work/restart /work/announce \
     /work/start /work/logs /work/logs/{work_id} /work/children /work/children/{work_id}";
 
 #[test]

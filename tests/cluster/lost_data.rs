@@ -269,21 +269,40 @@ fn a_voter_with_jobs_that_a_snapshot_lacks_is_fenced_and_keeps_them() {
     roll_back(Rollback::Purged);
 }
 
-// Situation: the voters purge their logs at different indexes, and one is down for a while. Later that one is rolled back under a
-// live leader. Claim: no alarm; it is refilled, with a warning.
+// Situation: the voters purge their logs at different indexes while the upgrade is held, and the switch comes in the middle of a term
+// while one is down. Later that one is rolled back under a live leader. Claim: no alarm; it is refilled, with a warning.
 #[test]
 #[ignore = "slow"]
-fn a_rollback_under_a_live_leader_raises_no_alarm() {
-    let mut cluster = Cluster::of_three_with(Timers::Steady, SMALL_LOG);
+fn a_late_switch_and_a_rollback_under_a_live_leader_raise_no_alarm() {
+    let held = [SMALL_LOG, &[("QUEUE_HOLD_UPGRADE", "true")]].concat();
+    let mut cluster = Cluster::of_three_with(Timers::Steady, &held);
     for server in 0..3 {
-        add(&cluster, server, &format!("early{server}-"), 2);
+        add(&cluster, server, &format!("held{server}-"), 2);
         snapshot(&cluster, server);
     }
     let leader = cluster.leader();
     let away = (leader + 1) % 3;
+    let release = |cluster: &Cluster, server| {
+        let change = json!({"hold_upgrade": false});
+        assert_eq!(caller(cluster, server).insist("POST", "/admin/config", Some(&change)).0, 200);
+    };
+    release(&cluster, away);
+    release(&cluster, (leader + 2) % 3);
+    // The leader names the first server that it waits for, itself before all others. So ask a follower.
+    let holder = format!("{}, where `hold_upgrade` is set", cluster.voters[leader].label);
+    status(&cluster, (leader + 2) % 3, "one holds", |it| it["log_version"]["waits_for"] == holder);
+    cluster.environment.retain(|(name, _)| name != "QUEUE_HOLD_UPGRADE");
+    stop(&mut cluster, away);
+    cluster.start(away);
+    cluster.wait_ready(away);
+    status(&cluster, away, "it has asked all", |it| it["log_version"]["waits_for"] == holder);
     stop(&mut cluster, away);
     let copy = files(&cluster.data_dir(away));
-    add(&cluster, leader, "missed", 2);
+    release(&cluster, leader);
+    status(&cluster, leader, "it has switched", |it| {
+        it["log_version"]["in_force"] == ::queue::VERSION
+    });
+    add(&cluster, leader, "switched", 2);
     cluster.start(away);
     await_jobs(&cluster, away, 8);
     // A follower may apply committed entries before its acknowledgement reaches the leader.

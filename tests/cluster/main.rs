@@ -26,4 +26,5 @@ mod rust_client;
 mod seed_commands;
 mod statistics;
 mod support;
+mod tenth_version;
 mod voters;

@@ -48,7 +48,7 @@ impl<'a> Client<'a> {
         body["work_id"] = job["work_id"].clone();
         if body.as_object_mut().unwrap().remove("is_batch").is_some() {
             body["work_id"] = json!(format!("batch-of-{}", job["work_id"].as_str().unwrap()));
-        } else if !["signal", "send", "retry"].contains(&verb) {
+        } else if !["send", "wake", "retry"].contains(&verb) {
             body["token"] = job["token"].clone();
         }
         self.call(verb, &body).await.is_some()
@@ -91,38 +91,46 @@ fn cases() -> Vec<(Threshold, Vec<(&'static str, Value)>)> {
     let receive = |name: &str, keeps: bool| {
         ("wait", json!({"name": name, "keep_lease": keeps, "workflow": true, "topics": ["t"]}))
     };
-    let signal = |bytes| ("signal", json!({"name": "a", "value": text(bytes)}));
+    let sleep = || ("wait", json!({"name": "nap", "sleep": true}));
+    let wake = || ("wake", json!({"name": "nap"}));
+    let start = || ("proceed", json!({"step": "t", "called": []}));
+    let save_and_start =
+        || ("proceed", json!({"step": "t", "caught_up": true, "save": {"step": "s", "value": 1}}));
+    let send_a = |bytes| ("send", json!({"topic": "a", "key": "a", "value": text(bytes)}));
     let send = |bytes| ("send", json!({"topic": "t", "key": "k", "value": text(bytes)}));
     let restart = |bytes| ("restart", json!({"value": text(bytes)}));
     let complete = |bytes| ("complete", json!({"result": text(bytes)}));
     vec![
-        (Step2, vec![signal(257)]),
         (Step2, vec![send(257)]),
         (Halfway, vec![step(2)]),
+        (Halfway, vec![save_and_start()]),
         (Halfway, vec![error(1)]),
         (Halfway, vec![checkpoint(1, 2), checkpoint(2, 3)]),
-        (Halfway, vec![signal(257), wait("a", false), wait("b", false)]),
+        (Halfway, vec![send_a(257), wait("a", false), wait("b", false)]),
         (Halfway, vec![send(257), receive("a", false), receive("b", true), receive("b", false)]),
-        (ThreeQuarters, vec![wait("a", false), signal(257)]),
+        (ThreeQuarters, vec![wait("a", false), send_a(257)]),
         (ThreeQuarters, vec![receive("a", false), send(257)]),
-        (ThreeQuarters, vec![step(300), signal(400), restart(301)]),
+        (ThreeQuarters, vec![step(300), send_a(400), restart(301)]),
         (Step3, vec![step(300), complete(301)]),
         (Step4, vec![wait("a", true)]),
         (Step4, vec![receive("a", true), receive("a", true)]),
-        (Step4, vec![wait("a", true), signal(257)]),
+        (Step4, vec![wait("a", true), send_a(257)]),
         (Step4, vec![receive("a", true), send(257)]),
-        (Step4, vec![wait("a", false), signal(256)]),
+        (Step4, vec![wait("a", false), send_a(256)]),
         (Step4, vec![send(256)]),
+        (Step4, vec![sleep(), wake()]),
         (Step4, vec![checkpoint(1, 2), checkpoint(2, 2)]),
         (Step4, vec![error(1), error(2)]),
         (Step4, vec![("fail", json!({"retry": false})), ("retry", json!({}))]),
         (Never, vec![receive("a", false)]),
-        (Never, vec![signal(257), send(257), receive("b", false)]),
+        (Never, vec![send_a(257), send(257), receive("b", false)]),
         (Never, vec![step(300), step(300)]),
         (Never, vec![checkpoint(1, 300), checkpoint(1, 300)]),
         (Never, vec![error(1), error(1)]),
-        (Never, vec![signal(257), signal(257)]),
-        (Never, vec![signal(257), wait("a", false), restart(2), signal(257)]),
+        (Never, vec![start()]),
+        (Never, vec![save_and_start(), save_and_start()]),
+        (Never, vec![sleep(), wake(), wake()]),
+        (Never, vec![send_a(257), wait("a", false), restart(2), send_a(257)]),
         (Never, vec![send(257), send(257)]),
         (Never, vec![("start", json!({"unsaved": true}))]),
         (Never, vec![restart(256)]),
@@ -261,9 +269,9 @@ async fn fill_and_drain(client: Client<'_>, saved_mb: u64) {
         jobs.len()
     };
     assert_eq!(complete_all("reports").await, 1);
-    let signal = json!({"name": "paid", "value": "r".repeat(400)});
+    let message = json!({"topic": "paid", "value": "r".repeat(400)});
     for pair in orders.chunks(2) {
-        eventually("the signal is accepted", || client.on(&pair[0], "signal", &signal)).await;
+        eventually("the message is accepted", || client.on(&pair[0], "send", &message)).await;
     }
     assert_eq!(client.call("retry", &json!({"queue": "orders"})).await.unwrap()["count"], 50);
     assert_eq!(complete_all("orders").await, 100);

@@ -60,8 +60,8 @@ async fn a_parent_gets_its_results_in_order_with_its_wait() {
 async fn why_advises_a_retry_only_if_that_reruns_the_children() {
     // The child can be retried by itself only if the parent's retry would read the set again.
     for (forget, advice, count, skipped) in [
-        (json!(["c"]), "`queue retry j --from c` starts", 2, Value::Null),
-        (json!([]), "`queue retry j --only c` runs", 1, json!(1)),
+        (json!(["c"]), "`queue retry j` runs them again", 2, Value::Null),
+        (json!([]), "a retry replays it. To do the work again, add a new job", 1, json!(1)),
     ] {
         let (site, work) = started().await;
         site.settle("children", &work, json!({"name": "c", "total": 1, "items": items(1)})).await;

@@ -111,6 +111,50 @@ async fn a_token_that_revokes_itself_gets_the_answer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_token_for_some_queues_proceeds_and_wakes_only_there() {
+    let site = closed().await;
+    let token = create(&site, json!({"name": "t", "scopes": ["work"], "queues": ["mail"]})).await;
+    for (queue, status) in [("mail", 200), ("billing", 404)] {
+        as_operator(&site, "POST /work/add", json!({"work_id": queue, "queue": queue})).await;
+        let claim = json!({"node_id": "w", "queues": [queue], "lease_ms": "10m"});
+        let work = as_operator(&site, "POST /work/claim", claim).await.json()["work"].take();
+        let with_lease = |mut body: Value| {
+            (body["work_id"], body["token"]) = (json!(queue), work["token"].clone());
+            body
+        };
+        let sleep = with_lease(json!({"name": "nap", "sleep": true, "keep_lease": true}));
+        as_operator(&site, "POST /work/wait", sleep).await;
+
+        let start = json!({"step": "b", "caught_up": true, "save": {"step": "a", "value": 1}});
+        for (call, body) in [
+            ("POST /work/proceed", with_lease(start)),
+            ("POST /work/wake", json!({"work_id": queue, "name": "nap"})),
+            // This run has missed `a`, so the server stops it.
+            ("POST /work/proceed", with_lease(json!({"called": []}))),
+        ] {
+            let reply = send(&site, call, &token, body.clone()).await;
+            assert_eq!(reply.status, status, "{call} {body}: {reply:?}");
+        }
+    }
+
+    // Beyond a limit, the server fails a job in the caller's name.
+    let theirs = as_operator(&site, "GET /work/get/billing", json!({})).await.json();
+    let too_many: Vec<_> = (0..1001).map(|number| json!(["step", number.to_string()])).collect();
+    let too_long = json!({"step": "a", "value": "x".repeat(300_000)});
+    for mut body in [json!({"called": too_many}), json!({"called": [], "save": too_long})] {
+        (body["work_id"], body["token"]) = (json!("billing"), theirs["token"].clone());
+        send(&site, "POST /work/proceed", &token, body).await.failed(404, "not_found");
+    }
+
+    let theirs = as_operator(&site, "GET /work/get/billing", json!({})).await.json();
+    let saved = &theirs["saved"];
+    assert_eq!(json!([saved["steps"], saved["waits"][0]["status"]]), json!([[], "waiting"]));
+    assert!(theirs["token"].is_u64() && theirs["ended_at_ms"].is_null(), "{theirs}");
+    let ours = as_operator(&site, "GET /work/get/mail", json!({})).await.json();
+    assert_eq!(ours["saved"]["stopped"]["missed"], "a");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_token_for_some_queues_sees_no_job_of_others() {
     let site = closed().await;
     for (id, queue) in [("ours", "mail-eu"), ("theirs", "billing")] {
@@ -143,8 +187,8 @@ async fn a_token_for_some_queues_sees_no_job_of_others() {
         ("GET /work/saved/ours", json!({}), 200),
         ("GET /work/saved/theirs", json!({}), 404),
         ("GET /work/saved/theirs?token=1", json!({}), 404),
-        ("POST /work/signal", json!({"work_id": "ours", "name": "n"}), 200),
-        ("POST /work/signal", json!({"work_id": "theirs", "name": "n"}), 404),
+        ("POST /work/wake", json!({"work_id": "ours", "name": "n"}), 409),
+        ("POST /work/wake", json!({"work_id": "theirs", "name": "n"}), 404),
         ("POST /work/send", json!({"work_id": "ours", "topic": "t"}), 200),
         ("POST /work/send", json!({"work_id": "theirs", "topic": "t"}), 404),
         ("POST /work/restart", json!({"work_id": "theirs", "token": held}), 404),

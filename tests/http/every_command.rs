@@ -83,6 +83,7 @@ impl EveryCommand {
         let queue = || self.queue.parse().unwrap();
         let job = NewJob { queue: queue(), ..NewJob::plain(self.queue.parse().unwrap()) };
         let late = LeaseRef { job: job.id.clone(), ..holding() };
+        let signal = Signal { job: holding().job, name: "go".parse().unwrap(), value: "1".into() };
         [
             Command::AddTo(Box::new(AddToExistingQueue {
                 job,
@@ -91,11 +92,7 @@ impl EveryCommand {
             })),
             Command::SetLease(SetLease { holding: holding(), lease_ms: 600_000 }),
             Command::CancelLate(CancelByToken { holding: late, queue: queue() }),
-            Command::Signal(Box::new(Signal {
-                job: holding().job,
-                name: "go".parse().unwrap(),
-                value: "1".into(),
-            })),
+            Command::SignalWith { signal: Box::new(signal), digest: 7 },
             QueueRestriction(Arc::new([self.queue.parse().unwrap()].into()))
                 .limit(Command::Start(holding())),
         ]
@@ -116,7 +113,7 @@ async fn the_script_has_every_command_and_every_writing_route() {
     let direct = every.direct_commands().map(|it| format!("{it:?}"));
     let named = calls.iter().map(|it| it.commands).chain([NOT_SENT]).flat_map(|it| it.split(' '));
     let named: BTreeSet<_> =
-        named.chain(direct.iter().filter_map(|it| it.split('(').next())).collect();
+        named.chain(direct.iter().filter_map(|it| it.split(['(', ' ']).next())).collect();
     let all = [
         variants(serde_json::from_str::<Command>("\"?\"")),
         variants(serde_json::from_str::<Action>("\"?\"")),

@@ -287,7 +287,7 @@ async fn large_answers_are_refused_while_others_wait_to_be_taken() {
     site.until_upgraded().await;
     site.add(json!({"work_id": "c", "priority": 90, "lease_ms": "10m"})).await;
     let work = site.claim().await;
-    site.call("/work/signal", json!({"work_id": "c", "name": "go", "value": "x".repeat(200_000)}))
+    site.call("/work/send", json!({"work_id": "c", "topic": "go", "value": "x".repeat(200_000)}))
         .await;
     site.settle("save", &work, json!({"step": "s", "value": "x".repeat(200_000)})).await;
     let tagged = json!({"QueueName": "q", "QueueUrl": "q", "tags": {"t": "\u{1}".repeat(30_000)}})

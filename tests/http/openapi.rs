@@ -20,10 +20,11 @@ const ROUTES: &[&str] = &[
     "POST /work/fail",
     "POST /work/release",
     "GET /work/saved/{work_id}",
+    "POST /work/proceed",
     "POST /work/save",
     "POST /work/wait",
-    "POST /work/signal",
     "POST /work/send",
+    "POST /work/wake",
     "POST /work/restart",
     "POST /work/children",
     "GET /work/children/{work_id}",
@@ -262,6 +263,11 @@ async fn the_schemas_of_requests_are_what_the_server_reads() {
                 ("/queues/name", "max_attempts") => body["max_age_ms"] = Value::Null,
                 ("/work/children", "name") => body["token"] = json!(1),
                 ("/work/children", "items") => body["total"] = json!(1),
+                ("/work/proceed", _) => {
+                    body["caught_up"] = json!(true);
+                    body["step"] = if name == "wait" { Value::Null } else { json!("a") };
+                }
+                ("/work/retry", "force") => body["fresh"] = json!(true),
                 ("/work/save", "error") => {
                     (body["workflow"], body["value"]) = (json!(true), Value::Null);
                 }

@@ -343,9 +343,13 @@ fn kind_and_range(schema: &Value, document: &Value) -> (String, String) {
         Some("array") => {
             let (kind, _) = kind_and_range(&merged["items"], document);
             let most = merged["maxItems"].as_u64();
-            let many = if kind == "state" { "" } else { "s" };
+            let items = match kind.strip_prefix("list of ") {
+                Some(inner) => format!("lists of {inner}"),
+                None if kind == "state" => kind,
+                None => format!("{kind}s"),
+            };
             (
-                format!("list of {kind}{many}"),
+                format!("list of {items}"),
                 most.map(|most| format!("up to {most}")).unwrap_or_default(),
             )
         }

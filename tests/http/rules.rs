@@ -50,9 +50,13 @@ async fn answers(site: &TestNode) -> Vec<(String, crate::support::Reply)> {
     let piece =
         json!({"work_id": work["work_id"], "token": work["token"], "offset": 0, "text": "x"});
     post("/work/logs", json!({"items": [piece]})).await;
-    post("/work/signal", json!({"work_id": work["work_id"], "name": "go"})).await;
-    post("/work/wait", json!({"work_id": work["work_id"], "token": work["token"], "name": "go"}))
-        .await;
+    let sleep = json!({
+        "work_id": work["work_id"], "token": work["token"], "name": "nap", "sleep": true, "keep_lease": true
+    });
+    post("/work/wait", sleep).await;
+    post("/work/wake", json!({"work_id": work["work_id"], "name": "nap"})).await;
+    let end = json!({"work_id": work["work_id"], "token": work["token"], "caught_up": true});
+    post("/work/proceed", end).await;
     post("/work/complete", held(&work)).await;
     post("/work/complete", held(&work)).await;
     post("/work/complete_batch", json!({"items": [held(&batch[0])]})).await;

@@ -1,4 +1,4 @@
-//! Jobs that resume: saves, waits and signals.
+//! Jobs that resume: saves, waits and their messages.
 
 use std::sync::Arc;
 
@@ -21,9 +21,11 @@ async fn try_call(site: &TestNode, verb: &str, work: &Value, mut body: Value) ->
     site.post(&format!("/work/{verb}"), &body.to_string()).await
 }
 
-async fn signal(site: &TestNode, name: &str, value: &str) -> Reply {
-    site.post("/work/signal", &format!(r#"{{"work_id": "j", "name": "{name}", "value": {value}}}"#))
-        .await
+/// Sends a message to `j`, with its topic as the key.
+async fn send(site: &TestNode, topic: &str, value: &str) -> Reply {
+    let body =
+        format!(r#"{{"work_id": "j", "topic": "{topic}", "key": "{topic}", "value": {value}}}"#);
+    site.post("/work/send", &body).await
 }
 
 async fn saved(site: &TestNode) -> Value {
@@ -64,7 +66,7 @@ async fn no_repeat_delayed_save_or_progress_changes_a_saved_value_at_any_server(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wait_releases_the_job_until_its_signal_or_its_timeout() {
+async fn a_wait_releases_the_job_until_its_message_or_its_timeout() {
     let site = TestNode::start().await;
     let (first, wait) = (held(&site).await, json!({"name": "my approval"}));
     assert_eq!(site.settle("wait", &first, wait.clone()).await["status"], "waiting");
@@ -75,16 +77,13 @@ async fn a_wait_releases_the_job_until_its_signal_or_its_timeout() {
     );
     assert_eq!(site.get("/work/list").await.json()["items"][0]["waiting_for"], "my approval");
     let why = site.get("/work/why/j").await.json()["reasons"][0]["text"].to_string();
-    assert!(
-        why.contains("without a timeout; send it with `queue signal j 'my approval'`"),
-        "{why}"
-    );
+    assert!(why.contains("without a timeout; send one with `queue send j 'my approval'`"), "{why}");
     site.post("/work/change", r#"{"work_id": "j", "delay_ms": 0}"#)
         .await
         .failed(409, "wrong_state");
 
-    assert_eq!(signal(&site, "my approval", r#"{"by": "a \" b\\" }"#).await.status, 200);
-    signal(&site, "my approval", "2").await.failed(409, "id_conflict");
+    assert_eq!(send(&site, "my approval", r#"{"by": "a \" b\\" }"#).await.status, 200);
+    assert_eq!(send(&site, "my approval", "2").await.json()["duplicate"], true);
     assert_eq!(site.settle("wait", &first, wait.clone()).await["status"], "waiting");
     let (second, value) = (site.claim().await, json!({"by": "a \" b\\"}));
     assert_eq!(site.settle("wait", &second, wait).await["value"], value);
@@ -94,15 +93,15 @@ async fn a_wait_releases_the_job_until_its_signal_or_its_timeout() {
         "waiting"
     );
     let third = site.claim_soon().await;
-    signal(&site, "nap", "1").await.failed(409, "wrong_state");
+    assert_eq!(send(&site, "nap", "1").await.status, 200, "it is too late for the wait");
     assert_eq!(
         site.settle("wait", &third, json!({"name": "nap", "timeout_ms": "1h"})).await["status"],
         "timed_out"
     );
     site.settle("complete", &third, json!({})).await;
     assert_eq!(saved(&site).await["waits"], json!({}));
-    assert_eq!(signal(&site, "my approval", &value.to_string()).await.json()["duplicate"], true);
-    signal(&site, "new", "1").await.failed(409, "wrong_state");
+    assert_eq!(send(&site, "my approval", &value.to_string()).await.json()["duplicate"], true);
+    send(&site, "new", "1").await.failed(409, "wrong_state");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -132,15 +131,17 @@ async fn a_retry_resumes_unless_it_is_told_to_forget() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_save_beyond_a_limit_fails_the_job_and_a_signal_is_only_refused() {
+async fn a_save_beyond_a_limit_fails_the_job_and_a_message_is_only_refused() {
     let site = TestNode::start().await;
     let (mut work, largest) = (held(&site).await, "x".repeat((256 << 10) - 2));
     for step in ["a", "b", "c", "d"] {
         site.settle("save", &work, json!({"step": step, "value": largest})).await;
-        assert_eq!(signal(&site, step, &json!(largest).to_string()).await.status, 200);
+        assert_eq!(send(&site, step, &json!(largest).to_string()).await.status, 200);
     }
-    for value in [json!(1), json!([largest])] {
-        signal(&site, "n", &value.to_string()).await.failed(413, "payload_too_large");
+    for (value, status, code) in
+        [(json!(1), 429, "queue_full"), (json!([largest]), 413, "payload_too_large")]
+    {
+        send(&site, "n", &value.to_string()).await.failed(status, code);
         let refused = try_call(&site, "save", &work, json!({"step": "e", "value": value})).await;
         assert_eq!(refused.failed(413, "payload_too_large")["job_failed"], true);
         assert_eq!(site.state_of("j").await, "failed");
@@ -161,14 +162,14 @@ async fn a_shortage_refuses_only_what_grows_and_says_so() {
     let names = std::cell::RefCell::new(0..);
 
     disk.set(CROWDED);
-    // Hundreds of signals could pass before the disk is measured, and a job with that much input must keep its lease.
+    // Hundreds of messages could pass before the disk is measured, and a job with that much input must keep its lease.
     eventually("adds are refused", async || {
         (site.post("/work/add", r#"{"delay_ms": "1h"}"#).await.status == 503).then_some(())
     })
     .await;
-    eventually("a second unread signal is refused", || {
+    eventually("a second unread message is refused", || {
         let (site, name) = (&site, names.borrow_mut().next().unwrap().to_string());
-        async move { (signal(site, &name, "1").await.json()["code"] == "disk_full").then_some(()) }
+        async move { (send(site, &name, "1").await.json()["code"] == "disk_full").then_some(()) }
     })
     .await;
     site.settle("save", &work, json!({"number": 1, "value": 1})).await;
@@ -187,12 +188,12 @@ async fn a_shortage_refuses_only_what_grows_and_says_so() {
     site.settle("save", &work, json!({"step": "a", "value": 2})).await;
     let in_process = json!({"name": "kept", "keep_lease": true});
     assert_eq!(site.settle("wait", &work, in_process.clone()).await["status"], "waiting");
-    assert_eq!(signal(&site, "kept", "7").await.status, 200);
+    assert_eq!(send(&site, "kept", "7").await.status, 200);
     assert_eq!(site.settle("wait", &work, in_process).await["value"], 7);
     assert_eq!(site.settle("wait", &work, json!({"name": "go"})).await["status"], "waiting");
     try_call(&site, "save", &work, new).await.failed(409, "stale_token");
-    signal(&site, "go", &"1".repeat(257)).await.failed(503, "disk_full");
-    assert_eq!(signal(&site, "go", "1").await.status, 200);
+    send(&site, "go", &"1".repeat(257)).await.failed(503, "disk_full");
+    assert_eq!(send(&site, "go", "1").await.status, 200);
     assert_eq!(site.claim().await["work_id"], "j");
     let saved = saved(&site).await;
     assert_eq!(json!([saved["steps"], saved["checkpoint"]]), json!([{"a": 1}, 2]));
@@ -218,6 +219,6 @@ async fn every_server_names_a_shortage_of_memory_when_it_refuses_a_save() {
         try_call(site, "save", &work, json!({"step": "a", "value": 1}))
             .await
             .failed(503, "memory_full");
-        signal(site, "go", &"1".repeat(257)).await.failed(503, "memory_full");
+        send(site, "go", &"1".repeat(257)).await.failed(503, "memory_full");
     }
 }

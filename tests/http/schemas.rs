@@ -148,9 +148,13 @@ async fn answers_are_what_the_document_says() {
         json!({"items": [piece, {"work_id": "nobody", "token": 1, "offset": 0, "text": ""}]}),
     )
     .await;
-    post("/work/signal", json!({"work_id": held["work_id"], "name": "go"})).await;
-    post("/work/wait", json!({"work_id": held["work_id"], "token": held["token"], "name": "go"}))
-        .await;
+    let mut sleep = holding_of(&held);
+    (sleep["name"], sleep["sleep"], sleep["keep_lease"]) = (json!("nap"), json!(true), json!(true));
+    post("/work/wait", sleep).await;
+    post("/work/wake", json!({"work_id": held["work_id"], "name": "nap"})).await;
+    let mut proceed = holding_of(&held);
+    (proceed["step"], proceed["caught_up"]) = (json!("next"), json!(true));
+    post("/work/proceed", proceed).await;
     post("/work/send", json!({"work_id": held["work_id"], "topic": "t"})).await;
     post("/work/release", holding_of(&held)).await;
     post("/work/announce", json!({"node_id": "w", "concurrency": 2})).await;

@@ -112,7 +112,7 @@ pub(crate) struct Setup {
     pub(crate) gossip: Option<Vec<String>>,
     /// The process that carries out operators' calls.
     pub(crate) operator: Option<Arc<dyn ProcessControl>>,
-    /// Whether the cluster stays at the first version of the log.
+    /// Whether the cluster stays at the oldest version of the log that it serves.
     pub(crate) hold_upgrade: bool,
 }
 

@@ -39,12 +39,12 @@ const WHO: &[(&str, &str)] = &[
         "claim work admin",
         "POST /work/claim, POST /work/claim_batch, POST /work/start, POST /work/heartbeat, POST /work/complete, \
          POST /work/complete_batch, POST /work/fail, POST /work/release, POST /work/save, POST /work/wait, \
-         POST /work/restart, POST /work/announce, POST /work/logs",
+         POST /work/proceed, POST /work/restart, POST /work/announce, POST /work/logs",
     ),
     ("claim work admin", "GET /gossip/keys"),
     (
         "manage work admin",
-        "POST /work/signal, POST /work/send, \
+        "POST /work/send, POST /work/wake, \
          POST /work/cancel, POST /work/retry, POST /work/discard, POST /work/change, DELETE /queues/{name}",
     ),
     (

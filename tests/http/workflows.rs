@@ -52,11 +52,9 @@ async fn a_retry_forgets_only_the_errors_that_the_worker_names() {
     site.settle("fail", &work, json!({"retry": false, "forget": ["refund"]})).await;
     let failed = &site.job("j").await["saved"]["failed_steps"];
     assert_eq!(json!([failed[0]["reruns"], failed[1]["reruns"]]), json!([false, true]));
-    assert!(
-        why(&site)
-            .await
-            .contains("step ship failed in attempt 1 (Down: no carrier); a retry replays")
-    );
+    let reasons = why(&site).await;
+    let replayed = "step ship failed in attempt 1 (Down: no carrier); the job may have acted on that error, so a retry replays it";
+    assert!(reasons.contains(replayed), "{reasons}");
     assert_eq!(site.get("/work/saved/j").await.json().get("errors"), None);
     site.call("/work/retry", json!({"work_id": "j"})).await;
     assert_eq!(saved(&site).await["order"], json!([["step", "charge"], ["step", "ship"]]));
@@ -81,7 +79,6 @@ async fn a_retry_from_a_step_moves_a_dead_letter_back() {
 async fn a_message_wakes_its_receive_and_is_read_once() {
     let (site, work) = started().await;
     assert_eq!(site.settle("wait", &work, receive("first", 600_000)).await["status"], "waiting");
-    try_call(&site, "signal", json!({"name": "first"})).await.failed(409, "wrong_state");
     try_call(&site, "send", json!({"topic": "yse"})).await;
     let reasons = why(&site).await;
     assert!(
@@ -103,14 +100,46 @@ async fn a_message_wakes_its_receive_and_is_read_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_resent_signal_does_not_approve_the_next_round() {
+async fn a_wait_without_topics_takes_the_oldest_message_with_its_name() {
     let (site, work) = started().await;
-    site.post("/work/signal", r#"{"work_id":"j","name":"go","value":{"by":"Zoë","n":1}}"#).await;
+    for (topic, value) in [("other", 0), ("go", 1), ("go", 2), ("yes", 3)] {
+        try_call(&site, "send", json!({"topic": topic, "value": value})).await;
+    }
+    for _ in ["read", "repeated"] {
+        let read = site.settle("wait", &work, json!({"name": "go", "workflow": true})).await;
+        assert_eq!(json!([read["status"], read["value"]]), json!(["signalled", 1]));
+    }
+    let summary = site.job("j").await["saved"].take();
+    let unread = summary["unread_messages"].as_array().unwrap().iter();
+    assert_eq!(unread.map(|message| &message["topic"]).collect::<Vec<_>>(), ["other", "go", "yes"]);
+    assert_eq!(summary["waits"][0]["topics"], json!(["go"]));
+
+    site.settle("wait", &work, receive("first", 0)).await;
+    site.settle("wait", &work, json!({"name": "late", "workflow": true, "timeout_ms": 0})).await;
+    let (go, yes) = (json!({"topic": "go", "value": 1}), json!({"topic": "yes", "value": 3}));
+    for (query, expected) in
+        [("", json!([1, yes, null])), ("&messages=true", json!([go, yes, null]))]
+    {
+        let saved = site.get(&format!("/work/saved/j?workflow=true{query}")).await.json();
+        let values = ["go", "first", "late"].map(|name| &saved["waits"][name]["value"]);
+        assert_eq!(json!(values), expected, "{query}");
+    }
+    site.get("/work/saved/j?messages=perhaps").await.failed(400, "invalid_argument");
+
+    // Code that now calls `receive` gets the same message.
+    let receive = json!({"name": "go", "workflow": true, "topics": ["go"]});
+    assert_eq!(site.settle("wait", &work, receive).await["value"], go);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_resent_message_does_not_approve_the_next_round() {
+    let (site, work) = started().await;
+    let approval = json!({"topic": "go", "key": "round-1"});
+    try_call(&site, "send", approval.clone()).await;
     site.settle("wait", &work, json!({"name": "go", "workflow": true})).await;
     site.settle("restart", &work, json!({"value": 7})).await;
     assert_eq!(site.settle("restart", &work, json!({"value": 7})).await["duplicate"], true);
-    let again = r#"{"work_id":"j","name":"go","value":{"n":1,"by":"Zo\u00eb"}}"#;
-    assert_eq!(site.post("/work/signal", again).await.json()["duplicate"], true);
+    assert_eq!(try_call(&site, "send", approval).await.json()["duplicate"], true);
     let saved = saved(&site).await;
     assert_eq!(json!([saved["checkpoint"], saved["restarts"], saved["waits"]]), json!([7, 1, {}]));
 }

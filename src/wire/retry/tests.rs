@@ -26,6 +26,7 @@ fn jobs_of_a_queue_are_the_failed_ones_unless_said() {
 fn a_retry_is_written_as_it_is_read() {
     for body in [
         r#"{"work_id":"j"}"#,
+        r#"{"work_id":"j","only":["a"],"force":true}"#,
         r#"{"queue":"q","state":"cancelled","limit":5,"dry_run":true,"request_id":"r"}"#,
     ] {
         assert_eq!(serde_json::to_string(&retry(body)).unwrap(), body);
@@ -48,6 +49,8 @@ fn each_bad_field_is_named() {
         (r#"{"queue":"q","only":["a"]}"#, "only"),
         (r#"{"work_id":"j","only":[]}"#, "only"),
         (r#"{"work_id":"j","only":["a"],"from":"a"}"#, "only"),
+        (r#"{"work_id":"j","force":true}"#, "force"),
+        (r#"{"work_id":"j","fresh":true,"force":"yes"}"#, "force"),
     ] {
         let error = RetryRequest::parse(body.as_bytes()).unwrap_err();
         assert_eq!(error.details["field"], field, "{body}");

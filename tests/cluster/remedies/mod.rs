@@ -41,7 +41,7 @@ remedies!(ProblemCode {
     ProblemCode::TokenExpiring => jobs::an_expiring_token_is_revoked;
     ProblemCode::JobsFailing => jobs::a_failing_queue_is_paused_and_resumed;
     ProblemCode::DeadLetters => jobs::dead_letters_are_retried_or_discarded;
-        ProblemCode::QueueMisconfigured => jobs::a_dead_letter_queue_is_restored;
+    ProblemCode::QueueMisconfigured => jobs::a_dead_letter_queue_is_restored;
     ProblemCode::QueueUnattended | ProblemCode::ScheduleLate => jobs::a_full_queue_gets_a_worker;
 } others {
     ProblemCode::VoterLagging => "see LagReason";
@@ -50,6 +50,7 @@ remedies!(ProblemCode {
     ProblemCode::Stalled | ProblemCode::LeadersLost => "the disk, the network or the machine needs a repair";
     ProblemCode::LogOutdated => "the servers must be upgraded, or the settings edited; tests/released does that";
     ProblemCode::LogUnverified => "the disk must be checked, and the server restarted";
+    ProblemCode::WorkflowsStopped => "the code must be rolled back, or list its changes; tests/http does that";
     ProblemCode::DiskFilling => "the queue needs more workers, or the disk more space";
     ProblemCode::Overloaded => "the machine needs more CPU, or the producers a change";
     ProblemCode::ClockOff => "the machine's clock must be set";

@@ -101,6 +101,6 @@ fn only_commands_about_single_jobs_can_be_limited_to_some_queues() {
     let expected = "add start heartbeat complete fail release cancel add_with complete_with \
                     add_unique complete_unique pause_share \
          add_to set_lease cancel_late release_with save wait signal \
-                    save_error signal_with wait_with send restart mark_attempt announce add_children";
+                    save_error signal_with wait_with send restart mark_attempt announce add_children proceed";
     assert_eq!(decoded.join(" "), expected);
 }

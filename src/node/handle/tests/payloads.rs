@@ -22,13 +22,19 @@ fn payload(number: u64) -> Vec<u8> {
     format!("\"payload {number} {}\"", "x".repeat(2_000)).into()
 }
 
-/// Waits until the cluster stores long payloads in files, and adds jobs.
-async fn add_jobs(cluster: &Cluster) {
+/// Waits for the switch to the newest version of the log, which requires all voters.
+async fn await_newest_version(cluster: &Cluster) {
     let node = cluster.node(cluster.leader().await);
     eventually("the log has the newest version", async || {
         node.shared().replica.look(|machine| machine.state().version()) == queue::VERSION
     })
     .await;
+}
+
+/// Adds jobs whose payloads are stored in files.
+async fn add_jobs(cluster: &Cluster) {
+    await_newest_version(cluster).await;
+    let node = cluster.node(cluster.leader().await);
     for number in 0..JOBS {
         let mut job = NewJob::plain(samples::id(&format!("j{number}")));
         job.payload.bytes = payload(number).into();
@@ -57,6 +63,7 @@ async fn a_replica_gets_the_payloads_with_a_snapshot() {
         options.raft.segment_bytes = 16 << 10;
     })
     .await;
+    await_newest_version(&cluster).await;
     let behind = cluster.followers().await[0];
     cluster.crash(behind).await;
     add_jobs(&cluster).await;

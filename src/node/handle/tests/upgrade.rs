@@ -17,7 +17,7 @@ use crate::{
         restore,
         samples::{add, claim, new_job},
     },
-    queue::{self, Add, Claim, Delay, JobState, Stamp, Version, WallMs},
+    queue::{self, Add, Claim, ClaimedJob, Delay, JobState, Stamp, Version, WallMs},
 };
 
 const HOUR_MS: u64 = 3_600_000;
@@ -29,6 +29,30 @@ async fn a_new_cluster_serves_although_its_upgrade_is_held() {
     for node in cluster.running() {
         assert_eq!(node.log_version().in_force, Version::OLDEST_SERVED.0);
     }
+    cluster.end().await;
+}
+
+// A server of release 0.7 may forward a claim to this leader, and can't read the grants of version 10.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_grant_keeps_the_bytes_of_version_9_until_the_switch() {
+    let is_held = Arc::new(AtomicBool::new(true));
+    let cluster = Cluster::with(1, |options| options.hold_upgrade = Arc::clone(&is_held)).await;
+    let node = cluster.node(0);
+    let grant_new_job = async |name| {
+        submit(node, add(name)).await;
+        grant_of(&submit(node, Command::Claim(claim("w", name))).await).unwrap()
+    };
+    // The first variant of the enum, followed by the grant's fields.
+    let old_bytes = |grant: &queue::Grant| codec::encode_bare(&(0_u32, grant));
+    let sent_bytes = |grant: &queue::Grant| codec::encode_bare(&ClaimedJob::Granted(grant.clone()));
+
+    let before = grant_new_job("before").await;
+    assert_eq!(sent_bytes(&before), old_bytes(&before));
+
+    is_held.store(false, Ordering::Relaxed);
+    eventually("it has switched", async || node.log_version().in_force == queue::VERSION).await;
+    let after = grant_new_job("after").await;
+    assert_ne!(sent_bytes(&after), old_bytes(&after));
     cluster.end().await;
 }
 

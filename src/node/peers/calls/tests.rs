@@ -11,8 +11,8 @@ use crate::{
     },
     queue::{
         AddedJob, AttemptEnd, CallEffect, ClaimedJob, ClockMs, CommandReply, Grant,
-        HeartbeatItemStatus, HeartbeatResult, JobNumber, JobState, Payload, Rejection, Resource,
-        Rev, ScheduleName, Token, TokenName, WallMs, WorkerId,
+        HeartbeatItemStatus, HeartbeatResult, JobNumber, JobState, PathObstacle, Payload,
+        Rejection, Resource, Rev, ScheduleName, Token, TokenName, Verdict, WallMs, WorkerId,
     },
 };
 
@@ -159,6 +159,24 @@ fn outcomes_since_4() -> Vec<Outcome> {
     results.map(outcome).collect()
 }
 
+/// The responses that version 10 of the log added.
+fn outcomes_since_10() -> Vec<Outcome> {
+    let step: queue::StepName = "n".parse().unwrap();
+    let blank = Grant { is_blank: queue::GrantIsBlank(true), ..grant() };
+    let limited = Grant {
+        share: queue::GrantShare(Some("s".parse().unwrap())),
+        run_max_ms: queue::GrantTimeLimit(Some(9)),
+        ..blank.clone()
+    };
+    let responses = [
+        CommandReply::Claimed(vec![ClaimedJob::Granted(blank), ClaimedJob::Granted(limited)]),
+        CommandReply::Proceeded(Verdict::Allowed { is_caught_up: true }),
+        CommandReply::Proceeded(Verdict::Held(PathObstacle::Missed(step.clone()))),
+        CommandReply::Proceeded(Verdict::Stopped(PathObstacle::Interrupted(step))),
+    ];
+    responses.into_iter().map(Ok).map(outcome).collect()
+}
+
 /// Fails to compile when a response or rejection is new: add it here and to one of the lists above.
 fn outcome(result: Result<CommandReply, Rejection>) -> Outcome {
     match &result {
@@ -198,6 +216,7 @@ fn outcome(result: Result<CommandReply, Rejection>) -> Outcome {
             | CommandReply::Saved { .. }
             | CommandReply::ErrorSaved { .. }
             | CommandReply::Waited { .. }
+            | CommandReply::Proceeded(_)
             | CommandReply::Signalled(_),
         )
         | Err(
@@ -503,6 +522,7 @@ fn responses_keep_the_bytes_of_their_format() {
             "busy_hearing",
             Response::BusyHearing(WorkerLivenessReport { heard: vec![], present: 7 }),
         )])
+        .chain([("submitted_since_10", Response::Submitted(vec![Ok(outcomes_since_10())]))])
         .collect();
     let encoded: Vec<_> =
         responses.iter().map(|(name, it)| ((*name).to_owned(), it.encode())).collect();

@@ -42,3 +42,50 @@ fn list<'a>(names: impl Iterator<Item = &'a str>) -> String {
     let more = (names.len() > NAMED_MAX).then_some("…");
     names.into_iter().take(NAMED_MAX).chain(more).collect::<Vec<_>>().join(", ")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{super::observations::tests::seen_by, *};
+    use crate::queue::{Stop, StoppedJob, WallMs};
+
+    fn stopped(job: &str, queue: &str, missed: &str, since: u64) -> StoppedJob {
+        let stop =
+            Stop { missed: missed.parse().unwrap(), call: None, since: WallMs(since), runs: 1 };
+        StoppedJob { job: job.parse().unwrap(), queue: queue.parse().unwrap(), stop }
+    }
+
+    fn problems(total: usize, oldest: Vec<StoppedJob>) -> Vec<Problem> {
+        troubles(&Observations { stopped: (total, oldest), ..seen_by("n1", ["n1"]) })
+    }
+
+    #[test]
+    fn a_stopped_workflow_is_a_warning_with_a_command_that_explains_it() {
+        assert!(problems(0, Vec::new()).is_empty());
+
+        let [problem] = &problems(1, vec![stopped("o1", "orders", "ship", 7)])[..] else {
+            panic!("one problem");
+        };
+        assert_eq!(
+            (problem.code, problem.severity),
+            (ProblemCode::WorkflowsStopped, Severity::Warning)
+        );
+        assert_eq!(problem.headline, "1 workflow is stopped");
+        assert_eq!(problem.since, Some(WallMs(7)));
+        assert!(problem.mend.contains("`queue why o1`"), "{problem:?}");
+    }
+
+    #[test]
+    fn many_stopped_workflows_are_one_problem_with_a_few_names() {
+        let mut oldest: Vec<_> = ["g", "f", "e", "d", "c", "b", "a"]
+            .map(|missed| stopped(missed, "orders", missed, 9))
+            .into();
+        oldest.push(stopped("earliest", "mail", "a", 3));
+
+        let [problem] = &problems(800, oldest)[..] else { panic!("one problem") };
+        assert_eq!(
+            problem.text,
+            "800 workflows are stopped in mail, orders, because the code no longer calls what earlier runs began: a, b, c, d, e, …."
+        );
+        assert_eq!(problem.since, Some(WallMs(3)));
+    }
+}
