@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::{
     Backoff, Change, CommandReply, Delay, Fail, Job, JobId, JobNumber, JobState, LeaseRef,
     NextCall, OutcomeKind, PathObstacle, Proceed, Rejection, Release, ReleaseWithDetails, Retry,
-    RunReport, State, StepError, StepName, Stop, Token, Verdict,
+    RunReport, State, StepError, StepName, Stop, Token, Verdict, WallMs,
     jobs::idempotency::{LeaseHolderCall, NewOrRepeatedCall},
     model::{backoff, saved::push},
     read::weight::EstimateFootprint,
@@ -182,8 +182,7 @@ impl State {
             runs: earlier.map_or(0, |stop| stop.runs).saturating_add(1),
         };
 
-        // The job's own backoff may be zero, or hours.
-        let delay_ms = backoff::wait_ms(&Backoff::default(), &holding.job, stop.runs);
+        let delay_ms = stop.backoff_ms(&holding.job);
         let release = ReleaseWithDetails {
             release: Release { holding: holding.clone(), delay_ms },
             reason: Some(format!("the workflow was stopped, because it missed {missed}").into()),
@@ -232,7 +231,24 @@ impl State {
     }
 }
 
+impl Stop {
+    /// The delay before the job's next run. Its own backoff may be zero, or hours.
+    fn backoff_ms(&self, job: &JobId) -> u64 {
+        backoff::wait_ms(&Backoff::default(), job, self.runs)
+    }
+}
+
 impl Job {
+    /// After the end of a stopped job: a retry doesn't wait for the rest of the stop's backoff, as for no other backoff.
+    #[cold]
+    pub(crate) fn drop_backoff_of(&mut self, stop: &Stop) {
+        let last_end = self.attempts.last().and_then(|attempt| attempt.ended.as_ref());
+        let run_at = last_end.map(|end| WallMs(end.at.0.saturating_add(stop.backoff_ms(&self.id))));
+        if self.phase.kept_delay() == run_at {
+            self.phase.keep_delay(WallMs(0));
+        }
+    }
+
     /// Whether an earlier run has made this call, so that it is on the job's path.
     fn has_begun(&self, call: &NextCall) -> bool {
         let Some(saved) = self.saved() else { return false };
