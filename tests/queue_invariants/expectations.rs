@@ -58,6 +58,10 @@ pub(crate) enum Invariant {
     RetriesReachChildren,
     /// S33: sets leave like saved values, and nothing of them outlasts the jobs.
     SetsLeave,
+    /// S34: a run is stopped if, and only if, it leaves its job's path. The job then stays unfinished.
+    JobsKeepToOnePath,
+    /// S34: a step with one attempt starts once, unless the job is retried.
+    SingleAttemptsStartOnce,
 }
 
 /// The earliest time at which the work of an add may expire.
@@ -84,6 +88,8 @@ pub(crate) enum Fact {
     Requeued,
     /// An operator retried it, or moved it back.
     Retried,
+    /// An operator retried only some of its failures, which makes later calls optional.
+    RetriedInPart,
     /// It has been without an age deadline, so the queue's attempt limit may apply.
     Ageless,
     /// Its worker ruled out another attempt.
@@ -154,8 +160,13 @@ pub(crate) struct Saved {
 }
 
 impl Saved {
-    fn outlasts_retry(&self) -> bool {
-        ![Retention::UnhandledError, Retention::PendingRetry].contains(&self.retention)
+    /// Notes a retry or the move to a dead-letter queue. A step whose error is forgotten still counts as started.
+    fn begin_anew(&mut self) {
+        if let Retention::UnhandledError | Retention::PendingRetry | Retention::Started(_) =
+            self.retention
+        {
+            (self.value, self.retention) = (None, Retention::Started(None));
+        }
     }
 }
 
@@ -168,7 +179,9 @@ pub(crate) enum Retention {
     UnhandledError,
     /// Also a `replace`.
     PendingRetry,
-    /// Only a retry that forgets.
+    /// Like [`Retention::PendingRetry`], but other retries only forget the attempt that started the step.
+    Started(Option<Token>),
+    /// Nothing. Before log version 10, a retry that forgets.
     UnreadSignal,
     /// Only the next checkpoint or restart.
     RestartState,
@@ -245,8 +258,9 @@ impl Job {
     }
 
     fn has_progress(&self) -> bool {
-        !self.messages.is_empty()
-            || self.saved.iter().any(|it| it.retention != Retention::PendingRetry)
+        let is_progress =
+            |it: &Saved| !matches!(it.retention, Retention::PendingRetry | Retention::Started(_));
+        !self.messages.is_empty() || self.saved.iter().any(is_progress)
     }
 
     fn is_leased(&self) -> bool {
@@ -309,7 +323,7 @@ impl Job {
         self.facts
             .retain(|it| ![Fact::Final, Fact::Replaced, Fact::Refused, Fact::Unsaved].contains(it));
         self.facts.insert(Fact::Requeued);
-        self.saved.retain(Saved::outlasts_retry);
+        self.saved.iter_mut().for_each(Saved::begin_anew);
         self.source.take_if(|_| self.queue != Queue::Dead);
         (self.attempts, self.not_before, self.unstarted) = (0, 0, vec![self.deadline()]);
         self.make_due(now, now);
@@ -679,7 +693,7 @@ impl Expectations {
         job.facts.extend(has_ended.then_some(Fact::Ended));
         if has_moved {
             job.source = Some(job.queue);
-            job.saved.retain(Saved::outlasts_retry);
+            job.saved.iter_mut().for_each(Saved::begin_anew);
             job.effects.insert(Feature::DeadLetters);
             job.reopen_sets();
         }

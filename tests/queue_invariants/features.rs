@@ -47,7 +47,8 @@ features!(
     Messages,
     Restarts,
     Retention,
-    Children
+    Children,
+    Path
 );
 
 pub(crate) type Pair = (Feature, Feature);
@@ -90,6 +91,7 @@ pub(crate) fn of_command(command: &Command) -> Vec<Feature> {
         }],
         Command::MarkAttempt(..) => vec![Feature::StepErrors],
         Command::WaitWith(_) | Command::Send(_) => vec![Feature::Messages],
+        Command::Proceed(_) => vec![Feature::Path],
         Command::Restart(_) => vec![Feature::Restarts],
         Command::Wait(_) | Command::Signal(_) | Command::SignalWith { .. } => vec![Feature::Waits],
         Command::Fire(_) => vec![Feature::Schedules],

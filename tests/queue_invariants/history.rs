@@ -50,6 +50,8 @@ pub(crate) enum Step {
     Send(usize, &'static str),
     /// Restarts the job of one of the current leases.
     Restart(usize),
+    /// Asks under one of the current leases to start a step with this many attempts, or to end.
+    Proceed(usize, Option<(&'static str, u32)>, Code),
     /// Adds a set of children under one of the current leases, and waits for it with this name and timeout.
     Gather(usize, &'static str, Items, u64, AfterChildren),
     StartBatch(Items),
@@ -150,6 +152,17 @@ pub(crate) enum AfterError {
     LoseHandler(End),
 }
 
+/// The code of a run, compared with that of the job's earlier runs.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Code {
+    /// It replays all their calls.
+    Same,
+    /// It makes none of their calls.
+    Other,
+    /// The same, but it lists all names as changed.
+    Declared,
+}
+
 /// The children of a set. A replay sends those of the first run.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Items {
@@ -183,7 +196,9 @@ const FAILING_NAMES: [&str; 2] = ["charge", "ship"];
 /// The name that stands for a job's checkpoint.
 pub(crate) const CHECKPOINT: &str = "checkpoint";
 const STEP_NAMES: [&str; 3] = ["download", "publish", CHECKPOINT];
-const SIGNAL_NAMES: [&str; 2] = ["approval", "payment"];
+pub(crate) const SIGNAL_NAMES: [&str; 2] = ["approval", "payment"];
+/// The steps that ask before they start. Only the last ever gets an outcome.
+const STARTED_NAMES: [&str; 3] = ["pack", "pack", FAILING_NAMES[1]];
 
 const STEPS: usize = 60;
 const JOBS_MAX: usize = 7;
@@ -359,6 +374,7 @@ impl Generator {
             | Feature::Restarts
             | Feature::Retention
             | Feature::Children
+            | Feature::Path
             | Feature::Shortage => return vec![],
         }]
     }
@@ -408,6 +424,19 @@ impl Generator {
             Step::Send(position, TOPIC),
             Step::Send(position, self.pick(&[TOPIC, "other"])),
             self.pick(&[Step::SignalAll, Step::OnJob(position, retry)]),
+        ]
+    }
+
+    fn path(&mut self, position: usize) -> Vec<Step> {
+        let step = Some((self.pick(&STARTED_NAMES), self.pick(&[1, 1, 3])));
+        let new_call = self.pick(&[Some(("refund", 3)), None]);
+        let retry = self.pick(&[JobAction::Retry, JobAction::Retry, JobAction::RetryFrom(None)]);
+        vec![
+            Step::Proceed(position, step, Code::Same),
+            Step::Proceed(position, step, self.pick(&[Code::Same, Code::Other, Code::Declared])),
+            Step::Proceed(position, new_call, Code::Other),
+            Step::Proceed(position, new_call, self.pick(&[Code::Other, Code::Declared])),
+            self.pick(&[Step::End(position, End::Snooze(0)), Step::OnJob(position, retry)]),
         ]
     }
 
@@ -498,6 +527,7 @@ impl Generator {
             Feature::Saves => self.saves(position),
             Feature::Waits => self.waits(position, ms),
             Feature::StepErrors => self.step_errors(position, ms),
+            Feature::Path => self.path(position),
             Feature::Messages => self.messages(position, ms),
             Feature::Restarts if self.0.random_ratio(1, 5) => {
                 vec![on_job(JobAction::RetryFrom(None))]

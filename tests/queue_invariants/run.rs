@@ -1,6 +1,7 @@
 //! Plays a history against the state machine, and reports each response and read to the expectations.
 
 mod children;
+mod path;
 mod resuming;
 mod scenarios;
 mod workflows;
@@ -85,6 +86,8 @@ struct Run {
     adds: usize,
     requests: usize,
     is_short: bool,
+    /// The latest time at which a stopped job is tried again.
+    stopped_until: u64,
 }
 
 impl Run {
@@ -117,6 +120,7 @@ impl Run {
             Step::Receive(position, name, ms) => self.receive(position, name, ms),
             Step::Send(position, topic) => self.send_message(position, topic),
             Step::Restart(position) => self.restart(position),
+            Step::Proceed(position, step, code) => self.proceed(position, step, code),
             Step::Delete(position) => self.delete(position),
             Step::OnJob(position, action) => self.on_job(position, action),
             Step::OnMember(member, position, action) => self.on_member(member, position, action),
@@ -488,6 +492,7 @@ impl Run {
         let change =
             |change| Action::ChangeJob(Box::new(ChangeJob { job: id.clone(), change, by: None }));
         let none = JobChange::default();
+        let is_stopped = self.state.saved(&id).is_some_and(|saved| saved.stop.is_some());
         let is_done = match action {
             JobAction::Cancel => self.send(vec![Command::Cancel(Cancel { job: id })]).is_some(),
             JobAction::Discard => self.operate(Action::DiscardJob(id)),
@@ -521,6 +526,9 @@ impl Run {
             _ if !is_done => {}
             JobAction::Cancel => _ = job.facts.insert(Fact::Final),
             JobAction::Discard => _ = job.facts.insert(Fact::Discarded),
+            JobAction::Retry | JobAction::RetryIgnoringDependencies if is_stopped => {
+                self.note_retry_of_stopped(position);
+            }
             JobAction::Retry | JobAction::RetryIgnoringDependencies => {
                 job.effects.insert(Feature::Retry);
                 self.users.on_retry(position, action != JobAction::Retry);
@@ -528,7 +536,7 @@ impl Run {
             JobAction::RetryFrom(name) => {
                 // A waiting dead letter moves back.
                 job.queue = source.filter(|_| !job.state.is_terminal()).unwrap_or(job.queue);
-                job.forget_from(name);
+                job.forget_from(name, self.state.version());
                 self.users.on_retry(position, false);
             }
             JobAction::RetryOnly(name) => {
@@ -636,7 +644,7 @@ impl Run {
     }
 
     fn drain(&mut self) {
-        let mut active_at = self.users.now;
+        let mut active_at = self.users.now.max(self.stopped_until);
         // A batch whose adder has crashed fails after the default retention. A parent backs off for half the time since its page.
         let for_sets = self.sent.contains(&Feature::Children).then_some(active_at / 2);
         let idle_ms = 5000 + for_sets.map_or(0, |ms| ms.max(2 * REPEAT_MS));
@@ -658,7 +666,7 @@ impl Run {
                 self.step(&Step::End(0, End::Complete));
             }
             if self.deliveries.len() > before {
-                active_at = self.users.now;
+                active_at = active_at.max(self.users.now);
             } else {
                 self.wait_until(self.users.now + 700);
             }

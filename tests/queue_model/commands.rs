@@ -8,6 +8,7 @@ mod families;
 mod giving_up;
 mod many;
 mod operations;
+mod path;
 mod saves;
 mod schedules;
 mod second_thoughts;
@@ -64,6 +65,8 @@ pub(crate) struct Profile {
     pub(crate) has_workflows: bool,
     /// Whether there are child sets and batches, once the log has version 8.
     pub(crate) has_children: bool,
+    /// The entry that switches from version 9 to a later one, or 0 if the log skips version 9.
+    pub(crate) path_from: u32,
 }
 
 impl Profile {
@@ -107,6 +110,7 @@ impl Profile {
             resumes: seed % 19 < 7,
             has_workflows: (5..11).contains(&(seed % 19)),
             has_children: seed % 23 < 4,
+            path_from: if seed % 29 < 7 { 135 } else { 0 },
         }
     }
 }
@@ -222,6 +226,9 @@ impl Generator {
             }
             if self.has_children() {
                 self.add_families(&mut commands);
+            }
+            if self.profile.version >= 10 {
+                self.add_path(&mut commands);
             }
         }
         self.entries += 1;

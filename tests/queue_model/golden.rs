@@ -562,8 +562,12 @@ version yet (docs/guarantees.md)";
 // Voters of two builds stand in one cluster, and go on with each other's logs.
 #[test]
 fn newest_version_keeps_its_rules() {
-    assert_eq!((queue::VERSION, queue::SNAPSHOT_VERSION), (9, 13), "add the new version's history");
-    assert_eq!(made_of_a_history(9, true), (156_340, 256_039_011_633_079_838), "{CHANGED}");
+    assert_eq!(
+        (queue::VERSION, queue::SNAPSHOT_VERSION),
+        (10, 14),
+        "add the new version's history"
+    );
+    assert_eq!(made_of_a_history(10, true), (162_141, 10_882_412_754_119_238_849), "{CHANGED}");
 }
 
 #[test]
@@ -577,6 +581,7 @@ fn older_versions_keep_their_rules() {
         (6, true, (129_666, 12_358_069_260_781_328_024)),
         (7, true, (132_359, 3_489_496_879_461_647_986)),
         (8, true, (156_956, 339_237_545_074_826_044)),
+        (9, true, (156_340, 256_039_011_633_079_838)),
     ] {
         assert_eq!(made_of_a_history(version, has_tokens), made, "version {version}: {CHANGED}");
     }

@@ -72,6 +72,8 @@ pub(crate) fn compare_everything(state: &State, model: &Model) -> Result<(), Str
         let outlined = state.outline(&grave.new.id).map(|outline| outline.queue);
         same("the queue in a tombstone's outline", &outlined, &Some(grave.queue.clone()))?;
     }
+    let stopped = model.stopped_jobs();
+    same("the stopped jobs", &state.stopped_jobs(usize::MAX), &(stopped.len(), stopped))?;
     same("the queues", &state.queues(), &model.queues())?;
     same("the sessions", &state.sessions(), &model.sessions())?;
     same("the schedules", &state.schedules().cloned().collect(), &model.schedules)?;
@@ -130,6 +132,7 @@ fn compare_workflow(saved: &SavedView, model: &Model, job: &Job) -> Result<(), S
     });
     same("the errors of steps", &errors.collect(), &model.error_views(job))?;
     same("the started steps", &saved.started().collect(), &job.started())?;
+    same("the stop", &saved.stop.as_ref(), &job.stop())?;
     same("the order of outcomes", &saved.order(), &job.order())?;
     let unread: Vec<_> = saved.messages().iter().map(|it| (&it.topic, &it.value, it.at)).collect();
     let expected = job.unread().into_iter().map(|it| (&it.topic, &it.value, it.at));

@@ -24,6 +24,7 @@ mod mailbox;
 mod marks;
 mod operations;
 mod pages;
+mod path;
 mod purge;
 mod queues;
 mod rates;
@@ -35,6 +36,7 @@ mod schedules;
 mod sessions;
 mod share_limits;
 mod shares;
+mod signals;
 mod supersede;
 mod sweeps;
 mod time;
@@ -62,6 +64,7 @@ use queue::{
 use crate::planted::Rule;
 pub(crate) use queues::Queue;
 pub(crate) use workers::Worker;
+use workflows::KeptNames;
 
 /// The whole queue.
 #[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
@@ -187,10 +190,13 @@ pub(crate) struct Job {
     /// The dependencies that were lost when their ids were forgotten.
     lost_dependencies: Vec<JobId>,
     saved: Vec<saved::Item>,
+    /// Whether no wait, signal or retry has changed `saved` since its last item was added.
+    is_last_item_newest: bool,
     /// Whether it has acted on outcomes that aren't saved.
     is_unsaved: bool,
     /// The wait that released it, until it wakes.
     waiting: Option<queue::StepName>,
+    stop: Option<queue::Stop>,
 }
 
 /// What version 7 records about a job.
@@ -283,16 +289,12 @@ impl End {
 }
 
 impl Job {
-    fn begin_anew(&mut self, keeps_started: bool) {
+    fn begin_anew(&mut self, kept: KeptNames) {
         (self.used, self.lost, self.expires_at, self.not_before) = (0, 0, None, None);
         (self.progress, self.result, self.doomed, self.waiting) = (None, None, None, None);
         let last = self.last_token();
         self.saved.retain_mut(|item| match item {
-            saved::Item::Error(it) if keeps_started && !it.failure.is_final => {
-                (it.failure.attempt, it.backoff_until) = (0, None);
-                true
-            }
-            saved::Item::Error(it) => !it.reruns(last),
+            saved::Item::Error(it) if it.reruns(last) => it.forget(kept),
             _ => true,
         });
     }
@@ -393,6 +395,11 @@ impl Model {
         self.version >= 9 && !self.ignores(rule)
     }
 
+    /// Whether a rule of version 10 applies.
+    fn follows_10(&self, rule: Rule) -> bool {
+        self.version >= 10 && !self.ignores(rule)
+    }
+
     /// Whether a blocked job waits for this one.
     fn is_awaited(&self, id: &JobId) -> bool {
         self.jobs.iter().any(|it| it.phase == JobState::Blocked && it.unmet.contains(id))
@@ -440,7 +447,11 @@ impl Model {
                 if self.version < 7 && *version >= 7 {
                     self.convert_periods();
                 }
+                let reaches_10 = self.version < 10 && *version >= 10;
                 self.version = self.version.max(*version);
+                if reaches_10 {
+                    self.wake_jobs_with_messages();
+                }
                 Ok(CommandReply::Switched(once))
             }
             Command::TakeOver(taken) => Ok(self.take_over(taken.term, taken.lost_ms)),
@@ -458,6 +469,7 @@ impl Model {
             Command::Within(within) => self.within(within),
             Command::AddChildren(page) => self.add_page(page),
             Command::EvictRows(set) => Ok(self.evict_rows(*set)),
+            Command::Proceed(proceed) => self.proceed(proceed),
         }
     }
 
@@ -501,6 +513,7 @@ impl Model {
         self.jobs[at].pending_since = self.follows_8(Rule::PendingSince).then_some(self.wall);
         if self.jobs[at].phase.is_terminal() && !before.is_terminal() {
             self.keep_delay(at, before, was_purged);
+            self.end_stop(at, "stop ends with its job");
         }
         let job = &self.jobs[at];
         if job.phase.is_terminal() {

@@ -285,6 +285,41 @@ pub(crate) enum Rule {
     BatchIdsAreReused,
     PagesRepeatAfterRelease,
     OtherDependentsPassCancels,
+    MissedCallsStop,
+    StartedStepsAreRequired,
+    ReceivesAreRequired,
+    OtherWaitsMayBeMissing,
+    OwnStartsAreNotMissed,
+    OldestMissedCallIsNamed,
+    BegunCallsAreAllowed,
+    ChangedCallsAreAllowed,
+    ChangedCallsMayBeMissing,
+    StarsMatchEndings,
+    RetriedPathsAreOptional,
+    ForgottenErrorsStayStarted,
+    HeldRunsKeepLeases,
+    InterruptedStepsFail,
+    RetriesRerunInterruptedSteps,
+    StartsKeepErrors,
+    StartsAreNoProgress,
+    StopsUseNoAttempt,
+    StopsBackOff,
+    StopsRepeat,
+    RetriesEndStopBackoffs,
+    StoppedJobsDontAge,
+    RetriesWakeStoppedJobs,
+    CatchingUpEndsStops,
+    OutcomesEndStops,
+    WaitsEndStops,
+    PlainWaitsTakeMessages,
+    PlainWaitsLeaveLateMessages,
+    MessagesWakePlainWaits,
+    SwitchWakesPlainWaits,
+    ReceivesTakeSignals,
+    RetriesKeepSignals,
+    GrantsSayBlank,
+    SetsAreRequired,
+    StartsCountAsNames,
 }
 
 const RULES: [Rule; 39] = [
@@ -537,7 +572,7 @@ const RULES_OF_WORKFLOWS: [Rule; 61] = [
 ];
 
 /// The rules that runs with child sets notice, by the bug that ignoring them plants.
-const RULES_OF_CHILDREN: [Rule; 44] = [
+const RULES_OF_CHILDREN: [Rule; 45] = [
     // An early callback.
     Rule::CancelsPrecedeCallbacks,
     Rule::RetrySweepsHoldWaits,
@@ -557,6 +592,7 @@ const RULES_OF_CHILDREN: [Rule; 44] = [
     Rule::TimeoutsCancelChildren,
     Rule::DeadlinesCancelChildren,
     // A changed replay.
+    Rule::SetsAreRequired,
     Rule::DeadlinesWin,
     Rule::HandledSetsStay,
     Rule::ReadOutcomesStay,
@@ -591,6 +627,43 @@ const RULES_OF_CHILDREN: [Rule; 44] = [
     Rule::OtherDependentsPassCancels,
 ];
 
+/// The rules of version 10 that runs with workflows notice.
+const RULES_OF_THE_PATH: [Rule; 33] = [
+    Rule::MissedCallsStop,
+    Rule::StartedStepsAreRequired,
+    Rule::ReceivesAreRequired,
+    Rule::OtherWaitsMayBeMissing,
+    Rule::OwnStartsAreNotMissed,
+    Rule::OldestMissedCallIsNamed,
+    Rule::BegunCallsAreAllowed,
+    Rule::ChangedCallsAreAllowed,
+    Rule::ChangedCallsMayBeMissing,
+    Rule::StarsMatchEndings,
+    Rule::RetriedPathsAreOptional,
+    Rule::ForgottenErrorsStayStarted,
+    Rule::HeldRunsKeepLeases,
+    Rule::InterruptedStepsFail,
+    Rule::RetriesRerunInterruptedSteps,
+    Rule::StartsKeepErrors,
+    Rule::StartsAreNoProgress,
+    Rule::StopsUseNoAttempt,
+    Rule::StopsBackOff,
+    Rule::StopsRepeat,
+    Rule::RetriesEndStopBackoffs,
+    Rule::StoppedJobsDontAge,
+    Rule::RetriesWakeStoppedJobs,
+    Rule::CatchingUpEndsStops,
+    Rule::OutcomesEndStops,
+    Rule::WaitsEndStops,
+    Rule::PlainWaitsTakeMessages,
+    Rule::PlainWaitsLeaveLateMessages,
+    Rule::MessagesWakePlainWaits,
+    Rule::SwitchWakesPlainWaits,
+    Rule::ReceivesTakeSignals,
+    Rule::RetriesKeepSignals,
+    Rule::GrantsSayBlank,
+];
+
 /// Within so many seeds each has to be noticed.
 const SEEDS: u64 = 100;
 
@@ -617,6 +690,12 @@ fn an_ignored_rule_of_child_sets_is_noticed() {
     assert_noticed(RULES_OF_CHILDREN.into());
 }
 
+#[test]
+#[ignore = "slow"]
+fn an_ignored_rule_of_the_path_is_noticed() {
+    assert_noticed(RULES_OF_THE_PATH.into());
+}
+
 fn assert_noticed(mut missed: Vec<Rule>) {
     missed.retain(|rule| !(5_001..5_001 + SEEDS).any(|seed| is_noticed(seed, *rule)));
     assert!(missed.is_empty(), "nothing shows that {missed:?} are ignored");
@@ -632,7 +711,7 @@ fn is_noticed(seed: u64, rule: Rule) -> bool {
         has_keys,
         gives_up,
         resumes,
-        has_workflows: RULES_OF_WORKFLOWS.contains(&rule),
+        has_workflows: RULES_OF_WORKFLOWS.contains(&rule) || RULES_OF_THE_PATH.contains(&rule),
         has_children: RULES_OF_CHILDREN.contains(&rule),
         collides: RULES_OF_COLLISIONS.contains(&rule) || resumes && !seed.is_multiple_of(3),
         marks_from: if gives_up { 80 } else { 0 },

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use queue::{
     AddedJob, ApplyResult, CallEffect, Change, ClaimedJob, Command, CommandReply, Entry,
-    HeartbeatItemStatus, JobState, Rejection,
+    HeartbeatItemStatus, JobState, PathObstacle, Rejection, Verdict,
 };
 
 /// How often each kind of reply came.
@@ -659,6 +659,38 @@ const SINCE_9: &[&str] = &[
     "row notes a text",
 ];
 
+/// What came with the tenth version of the rules.
+const SINCE_10: &[&str] = &[
+    // Verdicts.
+    "allowed and caught up",
+    "allowed before catching up",
+    "held for a missed call",
+    "held for an interrupted step",
+    "stopped for a missed call",
+    "stopped for an interrupted step",
+    "step starts",
+    "step starts again",
+    "dead letter asks to proceed",
+    "foreign job met by proceed",
+    "purged met by proceed",
+    // Stopped jobs.
+    "job stopped again",
+    "age from a stop",
+    "retry wakes a stopped job",
+    "retry of a stopped job that is due",
+    "stop ends when a run catches up",
+    "stop ends with an outcome",
+    "stop ends with a wait",
+    "stop ends with its job",
+    "stop ends with a move to a dead-letter queue",
+    // Signals and messages.
+    "wait without topics takes a message",
+    "message wakes a wait without topics",
+    "switch wakes a wait without topics",
+    "receive takes a signal",
+    "retry keeps a signal",
+];
+
 /// What only happens while a number bounds the tombstones.
 const BEFORE_5: &[&str] = &["full"];
 
@@ -671,8 +703,9 @@ pub(crate) fn assert_has_seen_everything(tally: &Tally, version: u32) {
         let since_8 =
             if version >= 8 { [SINCE_8, WORKFLOWS, CHILDREN].concat() } else { Vec::new() };
         let since_9 = if version >= 9 { SINCE_9 } else { &[] };
-        let names =
-            [SINCE_6, UNIQUE_JOBS, SHARE_LIMITS, GIVING_UP, &since_7, &since_8, since_9].concat();
+        let since_10 = if version >= 10 { SINCE_10 } else { &[] };
+        let since_6 = [SINCE_6, UNIQUE_JOBS, SHARE_LIMITS, GIVING_UP].concat();
+        let names = [&since_6[..], &since_7, &since_8, since_9, since_10].concat();
         let seen = names.into_iter().map(|name| (name, tally.get(name).copied().unwrap_or(0)));
         let rare: Vec<_> = seen.filter(|(_, seen)| *seen < 20).collect();
         assert!(rare.is_empty(), "these cases were seen too seldom: {rare:?}");
@@ -748,10 +781,22 @@ fn names_of(reply: &CommandReply) -> Vec<String> {
         CommandReply::Signalled(once) => named("signalled", once),
         CommandReply::ErrorSaved { once, .. } => named("error saved", once),
         CommandReply::ChildrenAdded { once, .. } => named("page", once),
+        CommandReply::Proceeded(verdict) => vec![name_of_verdict(verdict).into()],
         CommandReply::Announced => vec!["worker announced".into()],
         CommandReply::LeaseSet => vec!["lease set".into()],
         CommandReply::RoomMade(0) => vec!["no room to make".into()],
         CommandReply::RoomMade(_) => vec!["room made".into()],
+    }
+}
+
+fn name_of_verdict(verdict: &Verdict) -> &'static str {
+    match verdict {
+        Verdict::Allowed { is_caught_up: true } => "allowed and caught up",
+        Verdict::Allowed { is_caught_up: false } => "allowed before catching up",
+        Verdict::Held(PathObstacle::Missed(_)) => "held for a missed call",
+        Verdict::Held(PathObstacle::Interrupted(_)) => "held for an interrupted step",
+        Verdict::Stopped(PathObstacle::Missed(_)) => "stopped for a missed call",
+        Verdict::Stopped(PathObstacle::Interrupted(_)) => "stopped for an interrupted step",
     }
 }
 

@@ -75,9 +75,9 @@ const SEEDS: u64 = 300;
 /// The environment variable that sets how many seeds of each version the sample has. With it, a failure isn't shrunk.
 const SEEDS_VARIABLE: &str = "QUORATE_MODEL_SEEDS";
 /// The released log versions, and the newest. Versions 2 and 3 were in no release.
-const VERSIONS: [u32; 7] = [1, 4, 5, 6, 7, 8, 9];
+const VERSIONS: [u32; 8] = [1, 4, 5, 6, 7, 8, 9, 10];
 
-/// The seeds of a version's full run. Versions 4, 5, 8 and 9 have more rules that apply only rarely.
+/// The seeds of a version's full run. Versions 4, 5 and 8 to 10 have more rules that apply only rarely.
 fn seeds_of(version: u32) -> Range<u64> {
     let (first, count) = match version {
         1 => (0, SEEDS),
@@ -87,6 +87,7 @@ fn seeds_of(version: u32) -> Range<u64> {
         7 => (21_000, 4 * SEEDS / 5),
         8 => (26_000, 9 * SEEDS / 5),
         9 => (31_000, 11 * SEEDS / 5),
+        10 => (36_000, 11 * SEEDS / 5),
         _ => panic!("choose seeds for version {version}"),
     };
     first..first + count

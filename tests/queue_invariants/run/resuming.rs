@@ -27,21 +27,28 @@ impl Job {
     }
 
     /// Notes a retry that forgets. After unsaved outcomes, the name may be that of an unsaved step.
-    pub(super) fn forget_from(&mut self, name: Option<&str>) {
+    pub(super) fn forget_from(&mut self, name: Option<&str>, version: u32) {
         self.sets.iter_mut().for_each(|set| set.is_unhandled = false);
         let mut is_forgotten = name.is_none();
-        self.saved.retain(|it| {
+        self.saved.retain_mut(|it| {
             is_forgotten |= Some(it.name) == name && it.name != CHECKPOINT;
-            !is_forgotten || it.retention == Retention::RestartState
+            it.timeout_at.take_if(|_| is_forgotten);
+            !is_forgotten
+                || it.retention == Retention::RestartState
+                || it.retention == Retention::UnreadSignal && version >= 10
         });
     }
 
     pub(super) fn forget_only(&mut self, name: &str) {
         self.sets.iter_mut().for_each(|set| set.is_unhandled = set.name == name);
-        let is_set = self.set_named(name).is_some();
-        self.saved.retain(|it| it.name != name || is_set);
-        for error in self.saved.iter_mut().filter(|it| it.retention == Retention::UnhandledError) {
-            error.retention = Retention::Usual;
+        self.facts.insert(Fact::RetriedInPart);
+        let is_step = self.set_named(name).is_none();
+        for item in &mut self.saved {
+            if item.name == name && is_step {
+                item.retention = Retention::UnhandledError;
+            } else if item.retention == Retention::UnhandledError {
+                item.retention = Retention::Usual;
+            }
         }
     }
 

@@ -34,7 +34,7 @@ impl Generator {
         if [self.profile.teams_from, self.profile.marks_from].contains(&self.entries)
             && self.has_marks()
         {
-            commands.push(Command::Switch(Version(self.profile.version)));
+            commands.push(Command::Switch(Version(self.version_with_marks())));
         } else if self.entries == self.profile.teams_from {
             commands.push(Command::Switch(Version(6)));
         }

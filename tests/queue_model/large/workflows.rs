@@ -1,7 +1,7 @@
 //! The limits of a job's saved values, its signals and its mailbox, and rare orders of its calls.
 
 use queue::{
-    AddUnique, ClockMs, Command, Entry, LeaseRef, Limits, OnDuplicate, Release,
+    AddUnique, ClockMs, Command, Entry, LeaseRef, Limits, NextCall, OnDuplicate, Proceed, Release,
     SAVED_VALUE_BYTES_MAX, Save, SaveTarget, SendMessage, Signal, Stamp, StepFailure, StepName,
     Token, Version, Wait, WallMs, WorkflowWait,
 };
@@ -94,6 +94,18 @@ fn signals_and_outcomes_have_separate_limits() {
         let calls = (0..count + 2).flat_map(|it| [signal(it, bytes), outcome(it, bytes)]);
         check(&[Rule::SignalsHaveOwnLimits], calls.chain([receive(0)]));
     }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_started_step_counts_as_one_name() {
+    let start = |number| {
+        let next = NextCall::Step { name: name(number), max_attempts: None };
+        let proceed = Proceed { holding: holding(), next, report: None, keeps_lease: false };
+        Command::Proceed(Box::new(proceed))
+    };
+    let outcomes = [0, 1, 1_000].map(|number| outcome(number, 1));
+    check(&[Rule::StartsCountAsNames], (0..=1_000).chain([2]).map(start).chain(outcomes));
 }
 
 #[test]

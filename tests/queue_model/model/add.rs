@@ -376,8 +376,10 @@ impl Model {
             marks: Marks::default(),
             not_before: None,
             saved: Vec::new(),
+            is_last_item_newest: false,
             is_unsaved: false,
             waiting: None,
+            stop: None,
             lost_dependencies: Vec::new(),
         });
         self.added += 1;

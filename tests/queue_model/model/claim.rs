@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use queue::{
-    Capacity, Claim, ClaimedJob, ClockMs, CommandReply, Grant, GrantShare, GrantTimeLimit,
-    JobState, Need, Needs, QueueName, Rejection, Token, WallMs,
+    Capacity, Claim, ClaimedJob, ClockMs, CommandReply, Grant, GrantIsBlank, GrantShare,
+    GrantTimeLimit, JobState, Need, Needs, QueueName, Rejection, Token, WallMs,
 };
 
 use super::{Attempt, Job, Model, Rule, leased};
@@ -275,6 +275,7 @@ impl Model {
             run_max_ms: GrantTimeLimit(
                 job.held_to.run_max_ms.filter(|_| self.follows_8(Rule::GrantsHaveTimeLimit)),
             ),
+            is_blank: GrantIsBlank(!job.has_saved() && self.follows_10(Rule::GrantsSayBlank)),
             token: Token(attempt.token),
             lease_ms: job.lease_ms,
             lease_expires_in_ms: job.deadline.saturating_sub(self.clock),

@@ -69,6 +69,7 @@ impl Model {
             Command::Save(it) => (is_purged(&it.holding.job), "purged met by save"),
             Command::Wait(it) => (is_purged(&it.holding.job), "purged met by wait"),
             Command::WaitWith(it) => (is_purged(&it.wait.holding.job), "purged met by wait"),
+            Command::Proceed(it) => (is_purged(&it.holding.job), "purged met by proceed"),
             Command::Send(it) => (is_purged(&it.job), "purged met by send"),
             Command::Restart(it) => (is_purged(&it.holding.job), "purged met by restart"),
             Command::MarkAttempt(it, _) => (is_purged(&it.job), "purged met by a mark"),

@@ -149,8 +149,9 @@ impl Model {
     fn move_dead_letter(&mut self, at: usize, target: QueueName) {
         let used = self.jobs[at].used;
         self.note_errors_at_retry(at);
-        let keeps_started = self.follows_9(Rule::StartedStepsStay);
-        self.jobs[at].begin_anew(keeps_started);
+        self.end_stop(at, "stop ends with a move to a dead-letter queue");
+        let kept = self.kept_names();
+        self.jobs[at].begin_anew(kept);
         if self.ignores(Rule::LettersBeginAnew) {
             self.jobs[at].used = used;
         }

@@ -15,6 +15,7 @@ impl Model {
         let next_attempt = job.attempts.last().and_then(|attempt| attempt.end.as_ref()?.run_at);
         let is_other = job.used > 0 && next_attempt == run_at
             || job.waiting.is_some()
+            || run_at == job.end_of_stop() && self.follows_10(Rule::RetriesEndStopBackoffs)
             || job.errors().any(|it| it.backoff_until.is_some())
                 && self.follows_8(Rule::RetriesEndStepBackoffs);
         let kept = run_at.filter(|_| !is_other || self.ignores(Rule::OnlyDelaysAreKept));

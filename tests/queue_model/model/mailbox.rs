@@ -22,9 +22,9 @@ pub(crate) struct Message {
     pub(crate) topic: StepName,
     pub(crate) value: Arc<str>,
     pub(crate) at: WallMs,
-    sent: u64,
+    pub(super) sent: u64,
     /// The revision before it entered the mailbox.
-    rev: u64,
+    pub(super) rev: u64,
 }
 
 /// The last call of a wait with topics.
@@ -105,11 +105,11 @@ impl Model {
         if is_closed || was_closed && self.ignores(Rule::ReceivesReopen) {
             return self.refuse(at, SavedRefusal::MailboxClosed);
         }
+        let is_for_plain_wait = self.takes_messages(job, &job.wait_named(&topic));
+        let is_first_of = |topics: &[StepName]| unread.iter().all(|it| !topics.contains(&it.topic));
         let is_awaited = self.follows_8(Rule::AwaitedMessagesPass)
-            && job.receives().any(|receive| {
-                receive.topics.contains(&topic)
-                    && unread.iter().all(|it| !receive.topics.contains(&it.topic))
-            });
+            && (job.receives().any(|it| it.topics.contains(&topic) && is_first_of(&it.topics))
+                || is_for_plain_wait && is_first_of(std::slice::from_ref(&topic)));
         if !self.mailbox_holds(at, (!is_awaited).then_some(&*value)) {
             return self.refuse(at, SavedRefusal::MailboxFull);
         }
@@ -121,9 +121,16 @@ impl Model {
             self.encounter("message refused in a shortage");
             return self.refuse(at, SavedRefusal::Shortage);
         }
-        let wakes = self.follows_8(Rule::MessagesWake)
-            && job.waiting_for().is_some_and(|name| job.wait_named(name).topics().contains(&topic));
+        let wakes_plain_wait = is_for_plain_wait
+            && job.waiting_for() == Some(&topic)
+            && self.follows_10(Rule::MessagesWakePlainWaits);
+        let wakes = wakes_plain_wait
+            || self.follows_8(Rule::MessagesWake)
+                && job
+                    .waiting_for()
+                    .is_some_and(|name| job.wait_named(name).topics().contains(&topic));
         self.encounter_all(&[
+            (wakes_plain_wait, "message wakes a wait without topics"),
             (wakes, "message wakes its job"),
             (!wakes && job.waiting_for().is_some(), "message leaves its job waiting"),
             (was_closed, "message for a reopened mailbox"),
@@ -138,6 +145,7 @@ impl Model {
     }
 
     /// Gives a receive that hasn't ended the oldest message of its topics. A signal with its name becomes a message first.
+    /// From version 10 on, an unread signal of its topics comes before all messages.
     pub(super) fn receive(
         &mut self,
         at: usize,
@@ -145,6 +153,10 @@ impl Model {
         call: &WorkflowWait,
     ) -> Result<(), Rejection> {
         let (deadline, rev) = (wait.deadline.unwrap(), self.rev);
+        let offered = self.signal_for(at, &call.topics);
+        if offered.as_ref().is_some_and(|it| it.topic == wait.name) {
+            (wait.signal, wait.key) = (None, None);
+        }
         let signal = wait.signal.take().filter(|_| self.follows_8(Rule::SignalsBecomeMessages));
         let signal = signal.map(|value| Message {
             topic: wait.name.clone(),
@@ -164,7 +176,8 @@ impl Model {
         let is_late =
             next.is_some_and(|it| it.sent > deadline) && self.follows_8(Rule::LateMessagesStay);
         let takes_late = call.closes && self.follows_8(Rule::ClosingTakesLateMessages);
-        let message = next.copied().filter(|_| !is_late || takes_late).cloned();
+        let message =
+            offered.clone().or_else(|| next.copied().filter(|_| !is_late || takes_late).cloned());
         wait.signal = message.as_ref().map(|it| it.value.clone());
         let counted = wait.signal.as_deref().filter(|_| self.follows_8(Rule::ReadMessagesCount));
         self.check_own_limits(at, |it| it.is_wait(&wait.name), 1, counted.unwrap_or_default())?;
@@ -181,6 +194,10 @@ impl Model {
         if let Some(key) = wait.key.take().filter(|_| self.follows_8(Rule::ConvertedSignalsRepeat))
         {
             self.remember_key(at, key);
+        }
+        if let Some(Message { topic, .. }) = &offered {
+            self.encounter("receive takes a signal");
+            self.jobs[at].saved.retain(|it| !it.is_wait(topic) || *topic == wait.name);
         }
         let taken =
             message.as_ref().map(|it| it.rev).filter(|_| self.follows_8(Rule::MessagesAreReadOnce));

@@ -116,13 +116,13 @@ impl Model {
             (leaves && !restarts, "finished dead letter moved out"),
             (restarts && job.new.group.is_some(), "dead letter returns to its group"),
         ]);
-        let keeps_started = self.follows_9(Rule::StartedStepsStay);
+        let kept = self.kept_names();
         self.make_change_and(at, change, by, false, |job| {
             job.marks.source = source;
             job.marks.is_moved_out |= stays_marked;
             if restarts {
                 job.marks = Marks::default();
-                job.begin_anew(keeps_started);
+                job.begin_anew(kept);
             }
         });
         if restarts && change.delay.is_none() && self.jobs[at].phase == JobState::Scheduled {

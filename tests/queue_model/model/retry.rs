@@ -12,6 +12,9 @@ impl Model {
         id: &JobId,
         dependencies: Dependencies,
     ) -> Result<CommandReply, Rejection> {
+        if self.retry_stopped(id) {
+            return Ok(CommandReply::Retried { once: CallEffect::First, jobs: vec![id.clone()] });
+        }
         let at = self.check_retry(id, dependencies)?;
         if self.jobs[at].is_unsaved && self.follows_8(Rule::UnsavedJobsRefuseRetries) {
             return self.refuse(at, SavedRefusal::UnsavedOutcomes);
@@ -167,14 +170,14 @@ impl Model {
         } else {
             (phase, wake)
         };
-        let keeps_started = self.follows_9(Rule::StartedStepsStay);
+        let kept = self.kept_names();
         self.transition(at, |job| {
             job.is_patient = is_patient;
             job.stays = false;
             job.phase = phase;
             job.unmet = unmet;
             job.wake = wake;
-            job.begin_anew(keeps_started);
+            job.begin_anew(kept);
             job.expires_at = expires_at;
         });
         self.restart_age(at, "age from a retry");

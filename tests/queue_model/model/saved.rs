@@ -27,6 +27,9 @@ pub(super) enum Item {
     /// One for each message that was deleted unread.
     Dropped,
     Key(Key),
+    /// A job need not call what is between the first of these marks and the next mark.
+    OptionalFrom,
+    OptionalUntil,
 }
 
 /// A step or the checkpoint, with its value and the time of its save.
@@ -49,8 +52,12 @@ impl Item {
             Self::Wait(wait) => wait.signal.as_deref().unwrap_or_default(),
             Self::Error(error) => &error.message,
             Self::Unread(message) => &message.value,
-            Self::Restart | Self::Dropped | Self::Key(_) => "",
+            _ => "",
         }
+    }
+
+    pub(super) fn is_mark(&self) -> bool {
+        matches!(self, Self::OptionalFrom | Self::OptionalUntil)
     }
 
     pub(super) fn is_wait(&self, name: &StepName) -> bool {
@@ -66,7 +73,8 @@ impl Item {
         let name = self.name().map_or(0, |name| name.as_str().len());
         let rest = match self {
             Self::Wait(wait) => {
-                let copies = usize::from(wait.signal.is_some() || wait.receive.is_some())
+                let copies = usize::from(wait.signal.is_some() && wait.message().is_none())
+                    + usize::from(wait.receive.is_some())
                     + usize::from(!wait.topics().is_empty());
                 let topics = wait.topics().iter().chain(wait.message().map(|it| &it.topic));
                 copies * name + topics.map(|it| it.as_str().len()).sum::<usize>()
@@ -91,6 +99,10 @@ impl Item {
 }
 
 impl Job {
+    pub(super) fn has_saved(&self) -> bool {
+        self.saved.iter().any(|item| !item.is_mark())
+    }
+
     /// The steps in their order, and then the checkpoint.
     pub(crate) fn saved_values(&self) -> Vec<SavedValue> {
         let values = self.saved.iter().filter_map(|item| match item {
@@ -107,14 +119,14 @@ impl Model {
     /// Whether a job has started, as far as unique jobs are concerned.
     pub(super) fn has_started(&self, at: usize) -> bool {
         let job = &self.jobs[at];
-        job.used > 0 || !job.saved.is_empty() && self.follows(Rule::SavedJobsHaveStarted)
+        job.used > 0 || job.has_saved() && self.follows(Rule::SavedJobsHaveStarted)
     }
 
     /// Whether a job has saved something that a `replace` must not discard.
     pub(super) fn has_progress(&self, at: usize) -> bool {
         let is_retry = |item: &Item| matches!(item, Item::Error(it) if !it.failure.is_final);
         let retries_count = self.ignores(Rule::StepRetriesAreSuperseded);
-        self.jobs[at].saved.iter().any(|item| retries_count || !is_retry(item))
+        self.jobs[at].saved.iter().any(|item| !item.is_mark() && (retries_count || !is_retry(item)))
     }
 
     pub(super) fn refuse<T>(&self, at: usize, reason: SavedRefusal) -> Result<T, Rejection> {
@@ -175,6 +187,7 @@ impl Model {
 
     pub(super) fn keep(&mut self, at: usize, item: Item) {
         self.jobs[at].saved.push(item);
+        self.jobs[at].is_last_item_newest = true;
         let is_spared = self.has_progress(at) && self.follows(Rule::SavingEndsSuperseding);
         if self.jobs[at].marks.is_superseded && is_spared {
             self.encounter("superseded job saves, and stays");
@@ -338,6 +351,7 @@ impl Model {
         let kept = if self.follows(Rule::RetryKeepsEarlierValues) { kept } else { 0 };
         // A purge ended the job while it still had these values.
         self.clear(at);
+        self.jobs[at].is_last_item_newest &= self.jobs[at].saved[kept..].iter().all(Item::is_mark);
         for item in self.jobs[at].saved.split_off(kept) {
             let item = match item {
                 Item::Wait(wait)
@@ -350,11 +364,21 @@ impl Model {
                     self.encounter("retry keeps a restart's state");
                     item
                 }
+                Item::Wait(wait)
+                    if wait.has_unread_signal() && self.follows_10(Rule::RetriesKeepSignals) =>
+                {
+                    self.encounter("retry keeps a signal");
+                    Item::Wait(wait.unreached())
+                }
                 Item::Error(_) if self.ignores(Rule::RetriesDiscardLaterErrors) => item,
+                Item::OptionalFrom | Item::OptionalUntil => item,
                 Item::Unread(_) | Item::Key(_) | Item::Dropped | Item::Restart => item,
                 _ => continue,
             };
             self.jobs[at].saved.push(item);
+        }
+        if !self.jobs[at].has_saved() {
+            self.jobs[at].saved.clear();
         }
         self.forget_sets(at);
         if moves_back {

@@ -24,6 +24,8 @@ pub(super) struct WaitItem {
     /// The value of its signal or its message.
     pub(super) signal: Option<Arc<str>>,
     pub(super) signalled_at: WallMs,
+    /// The revision before its signal came.
+    pub(super) signalled_rev: u64,
     pub(super) key: Option<Key>,
     pub(super) receive: Option<Receive>,
     /// Whether its child set has ended in time.
@@ -64,6 +66,7 @@ impl Job {
             name: name.clone(),
             signal: None,
             signalled_at: WallMs(0),
+            signalled_rev: 0,
             key: None,
             receive: None,
             has_outcome: false,
@@ -133,16 +136,21 @@ impl Model {
         if is_first {
             (wait.deadline, wait.is_sleep) = (Some(now + timeout_ms.min(&FOREVER_MS)), *is_sleep);
         }
-        match receive {
-            Some(call) => self.receive(at, &mut wait, call)?,
-            None => self.check_own_limits(at, |it| it.is_wait(name), 1, "")?,
+        self.encounter_if(is_first && wait.key.is_some(), "wait finds an early signal");
+        if let Some(call) = receive {
+            self.receive(at, &mut wait, call)?;
+        } else {
+            self.check_own_limits(at, |it| it.is_wait(name), 1, "")?;
+            if set.is_none() && !is_sleep {
+                self.take_by_name(at, &mut wait)?;
+            }
         }
         let (status, deadline) = (self.status_of(&wait), wait.deadline.unwrap());
         let releases = status == WaitStatus::Waiting && !keeps_lease;
         wait.is_read = status != WaitStatus::Waiting;
         wait.released = releases.then_some(holding.token).or(wait.released);
-        self.encounter_if(is_first && wait.key.is_some(), "wait finds an early signal");
         let is_outcome = wait.is_read && workflow.is_some();
+        self.jobs[at].is_last_item_newest = false;
         self.store_wait(
             at,
             wait,
@@ -165,6 +173,9 @@ impl Model {
             let delay_ms = early.map_or(deadline - now, |ms| ms.max(1));
             self.release(&Release { holding: holding.clone(), delay_ms }, None, false)?;
             self.jobs[at].waiting = Some(name.clone());
+            if self.follows_10(Rule::WaitsEndStops) {
+                self.end_stop(at, "stop ends with a wait");
+            }
             if self.follows(Rule::WaitingJobsDontAge) {
                 self.restart_age(at, "age from a timeout");
             }
@@ -238,8 +249,10 @@ impl Model {
             (job.stays, "signal for a failed job past its retention"),
             (job.marks.source.is_some(), "signal for a moved dead letter"),
         ]);
-        let (signal, signalled_at) = (Some(value.clone()), WallMs(self.wall));
-        self.store_wait(at, WaitItem { signal, signalled_at, key: Some(key), ..wait }, false);
+        self.jobs[at].is_last_item_newest = false;
+        let (signal, key) = (Some(value.clone()), Some(key));
+        let (signalled_at, signalled_rev) = (WallMs(self.wall), self.rev);
+        self.store_wait(at, WaitItem { signal, signalled_at, signalled_rev, key, ..wait }, false);
         Ok(self.acknowledge(at, wakes))
     }
 

@@ -110,6 +110,7 @@ impl Model {
             Command::WaitWith(it) => {
                 ("foreign job met by a workflow's wait", vec![&it.wait.holding.job])
             }
+            Command::Proceed(it) => ("foreign job met by proceed", vec![&it.holding.job]),
             Command::Send(it) => ("foreign job met by send", vec![&it.job]),
             Command::Restart(it) => ("foreign job met by restart", vec![&it.holding.job]),
             Command::MarkAttempt(it, _) => ("foreign job met by a mark", vec![&it.job]),

@@ -14,7 +14,7 @@ use super::{
     saved::Item,
 };
 
-/// The last error of a step.
+/// The last error of a step. With attempt 0, it only says that the step has started.
 pub(super) struct ErrorItem {
     pub(super) failure: StepFailure,
     pub(super) message: Arc<str>,
@@ -23,12 +23,57 @@ pub(super) struct ErrorItem {
     pub(super) backoff_until: Option<u64>,
     /// The token of the attempt that listed the step in `forget`.
     listed_by: Option<u64>,
+    /// The token of the attempt that started the step, until a retry.
+    pub(super) started_by: Option<u64>,
+}
+
+/// The steps that count as started after a retry has forgotten their errors.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum KeptNames {
+    None,
+    BetweenAttempts,
+    All,
+    /// The planted bug that remembers which attempt started a step.
+    AllWithStarters,
 }
 
 /// An error with the rest of its backoff, its message, the time of its save, and whether a retry forgets it.
 pub(crate) type ShownError = (StepFailure, Arc<str>, WallMs, bool);
 
 impl ErrorItem {
+    pub(super) fn start(name: &StepName, token: u64, at: WallMs) -> Self {
+        let (name, kind) = (name.clone(), "".into());
+        Self {
+            failure: StepFailure { name, kind, attempt: 0, is_final: false, retry_in_ms: None },
+            message: "".into(),
+            at,
+            backoff_until: None,
+            listed_by: None,
+            started_by: Some(token),
+        }
+    }
+
+    /// A retry forgets the error. Returns whether its step stays as started.
+    pub(super) fn forget(&mut self, kept: KeptNames) -> bool {
+        let stays = match kept {
+            KeptNames::None => false,
+            KeptNames::BetweenAttempts => !self.failure.is_final,
+            KeptNames::All | KeptNames::AllWithStarters => true,
+        };
+        // Version 10 takes the attempt that listed a step under version 9 for the one that started it.
+        if kept == KeptNames::BetweenAttempts && self.failure.attempt > 0 {
+            self.started_by = self.listed_by;
+        }
+        self.started_by.take_if(|_| kept == KeptNames::All);
+        (self.failure.attempt, self.failure.is_final, self.backoff_until) = (0, false, None);
+        stays
+    }
+
+    fn list(&mut self, token: Option<u64>, version: u32) {
+        self.listed_by = token;
+        self.started_by.take_if(|_| version < 10);
+    }
+
     /// Whether a retry forgets the error, if the job's last attempt has this token.
     pub(super) fn reruns(&self, last: Option<u64>) -> bool {
         !self.failure.is_final || self.listed_by == last
@@ -44,12 +89,12 @@ impl Job {
         self.error_items().filter(|it| it.failure.attempt > 0)
     }
 
-    /// The steps whose attempts a retry has forgotten.
+    /// The steps that have started, and have neither a value nor an error.
     pub(crate) fn started(&self) -> Vec<&StepName> {
         self.error_items().filter(|it| it.failure.attempt == 0).map(|it| &it.failure.name).collect()
     }
 
-    fn error_items(&self) -> impl Iterator<Item = &ErrorItem> {
+    pub(super) fn error_items(&self) -> impl Iterator<Item = &ErrorItem> {
         self.saved.iter().filter_map(|it| if let Item::Error(it) = it { Some(it) } else { None })
     }
 
@@ -80,6 +125,18 @@ impl Job {
 }
 
 impl Model {
+    pub(super) fn kept_names(&self) -> KeptNames {
+        if !self.follows_9(Rule::StartedStepsStay) {
+            KeptNames::None
+        } else if !self.follows_10(Rule::ForgottenErrorsStayStarted) {
+            KeptNames::BetweenAttempts
+        } else if self.follows_10(Rule::RetriesRerunInterruptedSteps) {
+            KeptNames::All
+        } else {
+            KeptNames::AllWithStarters
+        }
+    }
+
     pub(crate) fn error_views(&self, job: &Job) -> Vec<ShownError> {
         let views = job.errors().map(|it| {
             let failure =
@@ -138,6 +195,7 @@ impl Model {
             at: WallMs(self.wall),
             backoff_until: (!failure.is_final).then_some(now + delay_ms),
             listed_by: None,
+            started_by: None,
         };
         let retry_in_ms = error.retry_in_ms(now);
         self.encounter_if(drops_retry, "step's retry dropped");
@@ -159,6 +217,9 @@ impl Model {
             (self.jobs[at].used, self.jobs[at].lost) = (1, 0);
         }
         self.extend_age_since_8(at, Rule::AgeAfterOutcome, "age from an outcome");
+        if self.follows_10(Rule::OutcomesEndStops) {
+            self.end_stop(at, "stop ends with an outcome");
+        }
     }
 
     /// A drain after progress and a step's backoff don't age a released job. A snooze does.
@@ -200,7 +261,7 @@ impl Model {
                 let lists_all = self.ignores(Rule::HandledErrorsStay);
                 for error in self.jobs[at].errors_mut() {
                     let is_listed = lists_all || names.contains(&error.failure.name);
-                    error.listed_by = is_listed.then_some(holding.token.0);
+                    error.list(is_listed.then_some(holding.token.0), self.version);
                 }
                 self.list_sets(at, holding.token.0, names);
             }
@@ -232,10 +293,21 @@ impl Model {
             (job.last_token(), self.ignores(Rule::RetriesOfSomeKeepOtherErrors));
         self.encounter(what);
         for error in self.jobs[at].errors_mut() {
-            error.listed_by = last.filter(|_| lists_all || names.contains(&error.failure.name));
+            let is_listed = lists_all || names.contains(&error.failure.name);
+            error.list(last.filter(|_| is_listed), self.version);
         }
         let sets = if self.ignores(Rule::RetriesOfSomeReopenSets) { &[] } else { names };
         self.list_sets(at, last.unwrap(), sets);
+        let job = &self.jobs[at];
+        let index_of = |name: &StepName| {
+            let is_step = job.errors().any(|it| it.failure.name == *name);
+            job.saved
+                .iter()
+                .position(|it| if is_step { it.is_error_of(name) } else { it.is_wait(name) })
+        };
+        if let Some(first) = names.iter().filter_map(index_of).min() {
+            self.jobs[at].make_optional_after(first);
+        }
         if !moves_back {
             return self.retry_job(id, dependencies);
         }
@@ -293,6 +365,7 @@ impl Model {
                 }
                 Item::Error(_) if self.ignores(Rule::RestartsDropErrors) => self.keep(at, item),
                 Item::Key(_) | Item::Dropped | Item::Restart => self.keep(at, item),
+                Item::OptionalFrom | Item::OptionalUntil => self.keep(at, item),
                 _ => {}
             }
         }

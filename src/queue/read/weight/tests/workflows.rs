@@ -1,4 +1,4 @@
-//! The sizes of step errors, mailboxes and restarts.
+//! The sizes of step errors, started steps, stops, mailboxes and restarts.
 
 use super::*;
 
@@ -37,6 +37,21 @@ fn restart(holding: LeaseRef) -> Command {
     Command::Restart(Box::new(Restart { holding, value: "7".into() }))
 }
 
+/// A run that has called nothing asks to start a step.
+fn start(number: usize, holding: LeaseRef, name_len: usize) -> Command {
+    let next = NextCall::Step { name: named(number, name_len), max_attempts: None };
+    let report = Some(RunReport::default());
+    Command::Proceed(Box::new(Proceed { holding, next, report, keeps_lease: false }))
+}
+
+/// Saves a step, and then misses it.
+fn leave_path(number: usize, holding: LeaseRef, name_len: usize) -> Command {
+    match number {
+        0 => save(holding, SaveTarget::Step(named(number, name_len)), 1),
+        _ => start(number, holding, name_len),
+    }
+}
+
 /// Sends 100 messages, receives them, and restarts.
 fn chat(number: usize, holding: LeaseRef) -> Command {
     match number {
@@ -58,6 +73,10 @@ const WORKFLOWS: &[Workload] = &[
             |n, it| if n < 50 { error(n, it, 4, 1) } else { short_step(n - 50, it) },
         );
     }),
+    ("a started step", |fed| resume(fed, MANY, 1, |n, it| start(n, it, 4))),
+    ("1,000 started steps", |fed| resume(fed, 3, 1000, |n, it| start(n, it, 4))),
+    ("a stop", |fed| resume(fed, MANY, 2, |n, it| leave_path(n, it, 4))),
+    ("a stop with long names", |fed| resume(fed, MANY, 2, |n, it| leave_path(n, it, 256))),
     ("a message", |fed| resume(fed, MANY, 1, |n, it| send(n, it, 1))),
     ("1,000 messages", |fed| resume(fed, 3, 1000, |n, it| send(n, it, 1))),
     ("long messages", |fed| resume(fed, 100, 10, |n, it| send(n, it, 1000))),
@@ -90,4 +109,32 @@ const WORKFLOWS: &[Workload] = &[
 #[ignore = "slow"]
 fn the_sizes_of_workflows_are_known() {
     check(WORKFLOWS);
+}
+
+/// The job around a stop is so much larger that it would hide a wrong estimate.
+#[test]
+fn the_size_of_a_stop_alone_is_known() {
+    for name_len in [4, 256] {
+        let mut fed = Replica::new();
+        fed.plain();
+        let numbers: Vec<_> = fed.state.jobs.values().map(|job| job.number).collect();
+        let sizes = |state: &State| {
+            let written = records_of(state).iter().map(|record| 4 + record.len() as u64).sum();
+            [state.weight(), state.snapshot_bytes(), written]
+        };
+        let before: [u64; 3] = sizes(&fed.state);
+        let counted = allocation_counter::measure(|| {
+            for number in numbers.iter().copied() {
+                let (missed, call) = (named(0, name_len), Some(named(1, name_len)));
+                fed.state.insert_stop(number, Stop { missed, call, since: WallMs(1), runs: 1 });
+            }
+        });
+
+        let after = sizes(&fed.state);
+        let [weight, bound, written] = [0, 1, 2].map(|index| after[index] - before[index]);
+        let memory = u64::try_from(counted.bytes_current).unwrap();
+        let fits = memory * 10 <= weight * 13 && weight * 10 <= memory * 15;
+        assert!(fits, "{memory} bytes of memory are estimated as {weight}");
+        assert!(written <= bound && bound * 10 <= written * 15, "{written} bytes, bound {bound}");
+    }
 }
