@@ -50,10 +50,10 @@ BUGS = [
     # Children's outcomes come in the wrong order.
     Bug("python", "rows", 'for row in page["items"]:', 'for row in reversed(page["items"]):'),
     Bug("typescript", "rows", "this.#value.items.filter(", "this.#value.items.toReversed().filter("),
-    # A later run adds the children again, under another name.
-    Bug("python", "twice", " mismatch = (", " name += str(workflow._job.token % 2); mismatch = ("),
+    # A later run gives its children another name. The server stops it before it adds them again.
+    Bug("python", "stopped", " mismatch = (", " name += str(workflow._job.token % 2); mismatch = ("),
     # A retry runs failed children again, although their parent has acted on the failure.
-    Bug("python", "branch", "for it in failed if self._turn_at_call", "for it in failed if it.is_set or self._turn_at_call"),
+    Bug("python", "stopped", "for it in failed if self._turn_at_call", "for it in failed if it.is_set or self._turn_at_call"),
     # A parent waits under a name that its children don't signal.
     Bug("python", "stuck", "if is_added:", "call.name += '-other'\n        if is_added:"),
     # A run reports that it has caught up, without asking.
