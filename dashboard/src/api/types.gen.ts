@@ -1515,6 +1515,7 @@ export interface Calls {
       token?: Token;
       name?: StepName;
       workflow?: boolean;
+      messages?: boolean;
     };
     body: undefined;
     answer: SavedResponse;
