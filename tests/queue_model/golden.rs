@@ -567,7 +567,7 @@ fn newest_version_keeps_its_rules() {
         (10, 14),
         "add the new version's history"
     );
-    assert_eq!(made_of_a_history(10, true), (162_141, 10_882_412_754_119_238_849), "{CHANGED}");
+    assert_eq!(made_of_a_history(10, true), (172_429, 47_390_302_278_908_130), "{CHANGED}");
 }
 
 #[test]

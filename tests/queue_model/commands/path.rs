@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use queue::{
-    Action, Add, Claim, Command, JobId, LeaseRef, NewJob, NextCall, OutcomeKind, Proceed,
-    QueueRestriction, RunReport, SendMessage, StepName, Version, Wait,
+    Action, Add, Cancel, Claim, Command, ConfigureQueue, Fail, JobId, LeaseRef, NewJob, NextCall,
+    OutcomeKind, Patch, Proceed, QueueName, QueueRestriction, Release, Retry, RunReport,
+    SendMessage, SetQueue, StepName, Version, Wait,
 };
 
 use super::{Generator, Profile};
@@ -12,6 +13,17 @@ use super::{Generator, Profile};
 /// Only the first three names ever get an outcome.
 const STEPS: [&str; 6] = ["a", "b", "é c", "new", "new-1", "new-2"];
 const WAITS: [&str; 7] = ["a", "b", "é c", "x", "y", "z", "items"];
+
+/// After this many entries, the next job takes over.
+const ENTRIES_PER_JOB: u32 = 12;
+
+fn queue() -> QueueName {
+    "u".parse().unwrap()
+}
+
+fn add(id: JobId) -> Command {
+    Command::Add(Add { jobs: vec![NewJob { queue: queue(), ..NewJob::plain(id) }] })
+}
 
 fn name(text: &str) -> StepName {
     text.parse().unwrap()
@@ -42,27 +54,60 @@ impl Generator {
             }
             commands.push(command);
         }
+        if has_workflows {
+            self.add_deploys(commands);
+        }
+    }
+
+    /// Runs a job whose attempts end without outcomes, so that its steps are interrupted and its stops last.
+    fn add_deploys(&mut self, commands: &mut Vec<Command>) {
+        let others = std::mem::take(commands);
+        let job: JobId = format!("deployed-{}", self.entries / ENTRIES_PER_JOB).parse().unwrap();
+        if self.entries % ENTRIES_PER_JOB == 1 {
+            let mut configure = ConfigureQueue::from(SetQueue::unchanged(queue()));
+            configure.placement.is_private = Some(true);
+            configure.retries.dead_letters_to =
+                if self.one_in(3) { Patch::Set("v".parse().unwrap()) } else { Patch::Clear };
+            self.operate(commands, Action::PurgeQueue(queue()));
+            self.operate(commands, Action::ConfigureQueue(Box::new(configure)));
+            commands.push(add(job.clone()));
+        }
+
+        if let Some(holding) = self.holdings.iter().rfind(|it| it.job == job).cloned() {
+            for _ in 0..=self.below(3) {
+                self.ask_to_proceed(commands, &holding);
+            }
+            commands.push(match self.below(8) {
+                0 => Command::Fail(Fail { holding, error: None, retry: Retry::Never }),
+                1 => Command::Wait(Box::new(Wait { timeout_ms: 10, ..self.new_wait(holding) })),
+                _ => Command::Release(Release { holding, delay_ms: 0 }),
+            });
+            commands.extend(self.one_in(8).then(|| Command::Cancel(Cancel { job: job.clone() })));
+            self.operate(commands, Action::RetryJob(job));
+        }
+        commands.extend(others);
+        commands.push(self.claim_deployed());
+    }
+
+    fn claim_deployed(&self) -> Command {
+        Command::Claim(Claim {
+            worker: "w5".parse().unwrap(),
+            session: None,
+            queues: vec![queue()],
+            work_types: Vec::new(),
+            max: 1,
+            lease_ms: Some(30_000),
+            request_id: format!("deployed-{}", self.entries).parse().unwrap(),
+            labels: [].into(),
+        })
     }
 
     /// Has a job wait without topics, and sends it a message that only version 10 gives to such a wait.
     fn prepare_switch(&mut self, commands: &mut Vec<Command>) {
-        let (job, queue): (JobId, _) = ("early".parse().unwrap(), "u".parse().unwrap());
+        let job: JobId = "early".parse().unwrap();
         let holding = self.holdings.iter().rfind(|it| it.job == job).cloned();
         match (self.profile.path_from - self.entries, holding) {
-            (2, _) => {
-                let jobs = vec![NewJob { queue, ..NewJob::plain(job) }];
-                let claim = Claim {
-                    worker: "w5".parse().unwrap(),
-                    session: None,
-                    queues: vec![jobs[0].queue.clone()],
-                    work_types: Vec::new(),
-                    max: 1,
-                    lease_ms: Some(30_000),
-                    request_id: "early".parse().unwrap(),
-                    labels: [].into(),
-                };
-                commands.extend([Command::Add(Add { jobs }), Command::Claim(claim)]);
-            }
+            (2, _) => commands.extend([add(job), self.claim_deployed()]),
             (1, Some(holding)) => {
                 let wait = Wait { keeps_lease: false, ..self.new_wait(holding) };
                 let topic = if self.one_in(5) { self.step_name() } else { wait.name.clone() };
@@ -80,7 +125,7 @@ impl Generator {
             1 | 2 => NextCall::Wait(name(self.one_of(&WAITS))),
             _ => NextCall::Step {
                 name: name(self.one_of(&STEPS)),
-                max_attempts: self.one_of(&[None, None, Some(1), Some(2)]),
+                max_attempts: self.one_of(&[None, Some(1), Some(1), Some(2)]),
             },
         };
         let report = (!self.one_in(6)).then(|| self.report());

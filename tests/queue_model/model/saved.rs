@@ -371,7 +371,7 @@ impl Model {
                     Item::Wait(wait.unreached())
                 }
                 Item::Error(_) if self.ignores(Rule::RetriesDiscardLaterErrors) => item,
-                Item::OptionalFrom | Item::OptionalUntil => item,
+                _ if item.is_mark() => item,
                 Item::Unread(_) | Item::Key(_) | Item::Dropped | Item::Restart => item,
                 _ => continue,
             };

@@ -365,7 +365,7 @@ impl Model {
                 }
                 Item::Error(_) if self.ignores(Rule::RestartsDropErrors) => self.keep(at, item),
                 Item::Key(_) | Item::Dropped | Item::Restart => self.keep(at, item),
-                Item::OptionalFrom | Item::OptionalUntil => self.keep(at, item),
+                _ if item.is_mark() => self.keep(at, item),
                 _ => {}
             }
         }

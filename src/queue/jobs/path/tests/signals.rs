@@ -18,7 +18,7 @@ impl Fixture {
             .unread_signals()
             .map(|it| &it.value)
             .chain(messages)
-            .map(|it| it.to_string())
+            .map(ToString::to_string)
             .collect()
     }
 }
