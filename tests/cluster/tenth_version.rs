@@ -1,7 +1,5 @@
 //! The switch from log version 9, which release 0.7 has, to version 10.
 
-#![expect(clippy::unwrap_used, reason = "these functions are parts of tests")]
-
 use serde_json::{Value, json};
 
 use crate::support::{Caller, Cluster, Timers};

@@ -140,7 +140,7 @@ fn finish_all(stored: &str) {
     let release = Release::all().into_iter().find(|release| release.log_version() == 9).unwrap();
     let mut user = User::of(built());
     let server = data::open(&mut user, &release, stored).unwrap();
-    let api = Api { user, server };
+    let api = Api { server, user };
     let functions = functions();
 
     let jobs = api.jobs();
