@@ -201,7 +201,6 @@ func TestInterruptedStepWithOneAttemptFailsTheJob(t *testing.T) {
 }
 
 func TestStepWithOneAttemptMaySnooze(t *testing.T) {
-	t.Skip("the server takes a snoozed step for an interrupted one, because no request withdraws a step's start")
 	ctx, client := setUp(t)
 	var steps effects
 	deploy(t, client, func(ctx context.Context) error {

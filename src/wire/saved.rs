@@ -359,27 +359,6 @@ impl SavedResponse {
         let steps = steps.map(|(name, _)| (OutcomeKind::Step, name.clone()));
         steps.chain(sets.map(|(name, _)| (OutcomeKind::Wait, name.clone())))
     }
-
-    /// The warning for a workflow that completes or restarts although it hasn't called some saved steps or sets of children.
-    pub fn uncalled_warning(
-        &self,
-        is_called: impl Fn(OutcomeKind, &StepName) -> bool,
-    ) -> Option<String> {
-        let steps = self.steps.keys().chain(self.errors.iter().flat_map(BTreeMap::keys));
-        let sets = self.waits.iter().filter(|(_, wait)| wait.children.is_some());
-        let names: Vec<_> = steps
-            .filter(|name| !is_called(OutcomeKind::Step, name))
-            .chain(sets.map(|it| it.0).filter(|name| !is_called(OutcomeKind::Wait, name)))
-            .take(10)
-            .map(StepName::as_str)
-            .collect();
-        (!names.is_empty()).then(|| {
-            format!(
-                "ends without calling its saved steps {}: a deploy or a retry has changed its path, or it isn't deterministic",
-                names.join(", ")
-            )
-        })
-    }
 }
 
 /// What a job has saved, without the values of its steps and messages.

@@ -180,7 +180,7 @@ pub(crate) enum Retention {
     /// Also a `replace`.
     PendingRetry,
     /// Like [`Retention::PendingRetry`], but other retries only forget the attempt that started the step.
-    Started(Option<Token>),
+    Started(Option<Start>),
     /// Nothing. Before log version 10, a retry that forgets.
     UnreadSignal,
     /// Only the next checkpoint or restart.
@@ -826,4 +826,11 @@ fn share_a_group(job: &Job, other: &Job) -> bool {
     counts(job)
         && counts(other)
         && (job.queue == other.queue || !job.add.is_local() && !other.add.is_local())
+}
+
+/// The start of a step in an attempt of its job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Start {
+    pub(crate) token: Token,
+    pub(crate) is_only_attempt: bool,
 }

@@ -401,6 +401,9 @@ impl Run {
         let release = |delay_ms| Command::Release(Release { holding: holding.clone(), delay_ms });
         job.unstarted.retain(|_| end == End::Unstarted);
         let is_snooze = matches!(end, End::Snooze(1..) | End::RetryAfter { counts: false, .. });
+        if is_snooze {
+            job.snooze_steps(holding.token);
+        }
         let lacks_children = job.sets.iter().any(|set| !set.is_dropped && !set.is_whole());
         job.facts.extend((is_snooze && lacks_children).then_some(Fact::BackedOff));
         job.attempts -= u32::from(matches!(

@@ -299,6 +299,9 @@ pub(crate) enum Rule {
     ForgottenErrorsStayStarted,
     HeldRunsKeepLeases,
     InterruptedStepsFail,
+    InterruptedStepsBlockAllCalls,
+    SnoozesAreNoInterruptions,
+    ReplayedCallsAreRequired,
     RetriesRerunInterruptedSteps,
     StartsKeepErrors,
     StartsAreNoProgress,
@@ -628,7 +631,7 @@ const RULES_OF_CHILDREN: [Rule; 45] = [
 ];
 
 /// The rules of version 10 that runs with workflows notice.
-const RULES_OF_THE_PATH: [Rule; 33] = [
+const RULES_OF_THE_PATH: [Rule; 36] = [
     Rule::MissedCallsStop,
     Rule::StartedStepsAreRequired,
     Rule::ReceivesAreRequired,
@@ -643,6 +646,9 @@ const RULES_OF_THE_PATH: [Rule; 33] = [
     Rule::ForgottenErrorsStayStarted,
     Rule::HeldRunsKeepLeases,
     Rule::InterruptedStepsFail,
+    Rule::InterruptedStepsBlockAllCalls,
+    Rule::SnoozesAreNoInterruptions,
+    Rule::ReplayedCallsAreRequired,
     Rule::RetriesRerunInterruptedSteps,
     Rule::StartsKeepErrors,
     Rule::StartsAreNoProgress,

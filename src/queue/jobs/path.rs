@@ -19,6 +19,15 @@ struct BegunCall<'job> {
     sequence: u64,
 }
 
+/// The begun calls that a run hasn't made.
+#[derive(Default)]
+struct UncalledCalls {
+    /// The oldest that is neither optional nor changed.
+    first_missed: Option<StepName>,
+    /// The first and last places of the optional ones in the order of saves.
+    optional: Option<(u64, u64)>,
+}
+
 impl State {
     pub(crate) fn proceed(
         &mut self,
@@ -40,7 +49,8 @@ impl State {
         }
         job.check_writable()?;
 
-        let missed = report.as_ref().and_then(|run| self.first_missed(job, holding.token, run));
+        let uncalled = report.as_ref().map(|run| self.uncalled(job, holding.token, run));
+        let missed = uncalled.as_ref().and_then(|calls| calls.first_missed.clone());
         let is_exempt =
             next.name().zip(report.as_ref()).is_some_and(|(name, run)| run.is_changed(name));
         let obstacle = match &missed {
@@ -57,21 +67,25 @@ impl State {
                 Verdict::Stopped(obstacle)
             }
             None => {
-                if let NextCall::Step { name, .. } = next {
-                    self.start_step(number, holding, name, changes)?;
+                if let NextCall::Step { name, max_attempts } = next {
+                    self.start_step(number, holding, (name, *max_attempts), changes)?;
+                }
+                if let Some(calls) = &uncalled {
+                    self.narrow_optional(number, calls.optional);
                 }
                 if missed.is_none() && self.clear_stop(number) {
                     self.rev.0 += 1;
                 }
-                Verdict::Allowed { is_caught_up: missed.is_none() }
+                // The run must go on reporting while it may still call optional steps.
+                let has_optional = uncalled.is_some_and(|calls| calls.optional.is_some());
+                Verdict::Allowed { is_caught_up: missed.is_none() && !has_optional }
             }
         };
         Ok(CommandReply::Proceeded(verdict))
     }
 
-    /// The oldest call that the job has begun, and that this run has neither made nor listed as changed.
-    fn first_missed(&self, job: &Job, token: Token, run: &RunReport) -> Option<StepName> {
-        let saved = job.saved()?;
+    fn uncalled(&self, job: &Job, token: Token, run: &RunReport) -> UncalledCalls {
+        let Some(saved) = job.saved() else { return UncalledCalls::default() };
         let sets = self.families.get(&job.number).into_iter().flat_map(|family| family.live());
         let sets: BTreeSet<_> = sets.map(|set| &set.name).collect();
 
@@ -92,20 +106,59 @@ impl State {
         });
 
         let called: BTreeSet<_> = run.called.iter().map(|(kind, name)| (*kind, name)).collect();
-        let missed = values.chain(errors).chain(waits).filter(|call| {
-            !called.contains(&(call.kind, call.name))
-                && !saved.is_optional(call.sequence)
-                && !run.is_changed(call.name)
-        });
-        missed.min_by_key(|call| call.sequence).map(|call| call.name.clone())
+        let (optional, required): (Vec<_>, Vec<_>) = (values.chain(errors).chain(waits))
+            .filter(|call| !called.contains(&(call.kind, call.name)))
+            .partition(|call| saved.is_optional(call.sequence));
+
+        let missed = required.iter().filter(|call| !run.is_changed(call.name));
+        let optional_places = optional.iter().map(|call| call.sequence);
+        UncalledCalls {
+            first_missed: missed.min_by_key(|call| call.sequence).map(|call| call.name.clone()),
+            optional: optional_places.clone().min().zip(optional_places.max()),
+        }
     }
 
-    /// The next step, if it has one attempt and an earlier run has used that without saving an outcome.
+    /// Keeps only these places optional. A call that a run has made since the retry is on the job's new path.
+    fn narrow_optional(&mut self, number: JobNumber, places: Option<(u64, u64)>) {
+        let optional = places.map_or((0, 0), |(first, last)| (first.saturating_sub(1), last));
+        if self.job_numbered(number).saved().is_some_and(|saved| saved.optional != optional) {
+            self.edit_saved(number, |saved| saved.optional = optional);
+        }
+    }
+
+    /// A step with one attempt that an earlier run has started without saving an outcome. It rules out every call, because another
+    /// branch could compensate it.
     fn interrupted_step(&self, job: &Job, token: Token, next: &NextCall) -> Option<StepName> {
-        let NextCall::Step { name, max_attempts } = next else { return None };
-        let started_in = job.workflow().error(name)?.started_in()?;
-        let attempt_limit = max_attempts.unwrap_or_else(|| self.step_attempts(job));
-        (started_in != token && attempt_limit == 1).then(|| name.clone())
+        let has_one_attempt = |start: &StepError| match next {
+            _ if start.is_only_attempt() => true,
+            NextCall::Step { name, max_attempts } if *name == start.name => {
+                self.has_one_attempt(job, *max_attempts)
+            }
+            _ => false,
+        };
+        let mut starts = job.workflow().errors.iter();
+        let interrupted = starts.find(|start| {
+            start.started_in().is_some_and(|starter| starter != token) && has_one_attempt(start)
+        });
+        interrupted.map(|start| start.name.clone())
+    }
+
+    fn has_one_attempt(&self, job: &Job, own_limit: Option<u32>) -> bool {
+        own_limit.unwrap_or_else(|| self.step_attempts(job)) == 1
+    }
+
+    /// Records that the running steps of an attempt weren't interrupted, because they have asked to run again later.
+    pub(super) fn snooze_steps(&mut self, number: JobNumber, token: Token) {
+        let is_running = |start: &StepError| start.started_in() == Some(token);
+        if self.job_numbered(number).workflow().errors.iter().any(is_running) {
+            self.edit_saved(number, |saved| {
+                saved.edit_workflow(|workflow| {
+                    for start in workflow.errors.iter_mut().filter(|start| is_running(start)) {
+                        start.unhandled_in = None;
+                    }
+                });
+            });
+        }
     }
 
     /// Records that a step may have its effect from now on.
@@ -113,7 +166,7 @@ impl State {
         &mut self,
         number: JobNumber,
         holding: &LeaseRef,
-        name: &StepName,
+        (name, max_attempts): (&StepName, Option<u32>),
         changes: &mut Vec<Change>,
     ) -> Result<(), Rejection> {
         let job = self.job_numbered(number);
@@ -126,12 +179,15 @@ impl State {
             return Ok(());
         }
         self.check_saved_limits(job, known.is_none(), "", 0)?;
+        let is_only_attempt = self.has_one_attempt(job, max_attempts);
 
         self.start(holding, changes)?;
         self.rev.0 += 1;
         let at = self.wall;
         self.edit_saved(number, |saved| {
-            let start = StepError::start(name.clone(), holding.token, at, saved.next_sequence());
+            let sequence = saved.next_sequence();
+            let start =
+                StepError::start(name.clone(), holding.token, is_only_attempt, at, sequence);
             saved.edit_workflow(|workflow| {
                 workflow.errors.retain(|error| error.name != *name);
                 push(&mut workflow.errors, start);

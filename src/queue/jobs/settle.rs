@@ -297,6 +297,9 @@ impl State {
         if is_unstarted {
             self.refund_grant(number, holding.token, changes);
         }
+        if is_snooze && self.version >= Version::TENTH {
+            self.snooze_steps(number, holding.token);
+        }
         if restarts_age {
             self.extend_age(number);
         }

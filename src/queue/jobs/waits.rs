@@ -156,7 +156,11 @@ impl State {
         let hash = digest.unwrap_or(text_hash);
         let is_repeat = |saved: Arc<SavedState>| {
             let first = saved.wait(&name).and_then(|known| known.signal);
-            let was_read = |hash| saved.workflow().keys.contains(&signal_key(&name, hash));
+            // Every wake has the same value, so that of an earlier round must not count.
+            let is_wake = self.version >= Version::TENTH
+                && saved.wait(&name).is_some_and(|known| known.is_sleep);
+            let was_read =
+                |hash| !is_wake && saved.workflow().keys.contains(&signal_key(&name, hash));
             [hash, text_hash].into_iter().any(|hash| first == Some(hash) || was_read(hash))
         };
         if self.saved_for_repeats(&id).is_some_and(is_repeat) {

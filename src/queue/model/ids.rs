@@ -150,6 +150,6 @@ name!(
     RequestId, 128, "A-Z a-z 0-9 . _ : -", |byte| is_plain(byte) || byte == b':'
 );
 name!(
-    /// The name of a job's step, sleep or signal.
+    /// The name of a job's step, wait or topic.
     StepName, 256, "any text without ASCII control characters, counted in bytes", |byte| !byte.is_ascii_control()
 );

@@ -60,7 +60,7 @@ pub struct RunReport {
 pub enum Verdict {
     /// The run may make the call.
     Allowed {
-        /// Whether the run has called everything that it must.
+        /// Whether the run has called everything that the job has begun, apart from changed names.
         is_caught_up: bool,
     },
     /// The run must not make the call now. Nothing has changed.

@@ -40,7 +40,7 @@ schemas! {
     GroupName { "type": "string", "minLength": 1, "maxLength": 4096, "pattern": "^[^\\x00-\\x1f\\x7f]+$" }
     /// A tenant key: the user, tenant or campaign that a job belongs to.
     ShareName { "type": "string", "minLength": 1, "maxLength": 4096, "pattern": "^[^\\x00-\\x1f\\x7f]+$" }
-    /// The name of a job's step, sleep or signal.
+    /// The name of a job's step, wait or topic.
     StepName { "type": "string", "minLength": 1, "maxLength": 256, "pattern": "^[^\\x00-\\x1f\\x7f]+$" }
     /// A schedule's name.
     ScheduleName { "type": "string", "pattern": "^[A-Za-z0-9._-]{1,100}$" }

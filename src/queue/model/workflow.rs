@@ -12,6 +12,8 @@ pub const MESSAGES_MAX: usize = 1000;
 pub const MESSAGE_BYTES_MAX: usize = 1 << 20;
 /// How many keys of messages a job remembers.
 pub const MESSAGE_KEYS_KEPT: usize = 1000;
+/// The type in the start record of a step with one attempt. The stored struct can't get another field.
+const ONLY_ATTEMPT: &str = "only attempt";
 
 /// A failed attempt of a step. The value of its [`crate::Save`] is the error's message.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -148,10 +150,16 @@ pub(crate) struct Receive {
 
 impl StepError {
     /// The record of a step that the attempt with this token starts.
-    pub(crate) fn start(name: StepName, token: Token, at: WallMs, sequence: u64) -> Self {
+    pub(crate) fn start(
+        name: StepName,
+        token: Token,
+        is_only_attempt: bool,
+        at: WallMs,
+        sequence: u64,
+    ) -> Self {
         Self {
             name,
-            kind: Arc::default(),
+            kind: if is_only_attempt { ONLY_ATTEMPT.into() } else { Arc::default() },
             message: Arc::default(),
             attempt: 0,
             at,
@@ -161,7 +169,12 @@ impl StepError {
         }
     }
 
-    /// The attempt of the job that has started the step and saved no outcome. A retry of the job forgets it.
+    /// Whether this is the start of a step with one attempt.
+    pub(crate) fn is_only_attempt(&self) -> bool {
+        *self.kind == *ONLY_ATTEMPT
+    }
+
+    /// The attempt of the job that has started the step and saved no outcome. A snooze or a retry of the job forgets it.
     pub(crate) fn started_in(&self) -> Option<Token> {
         self.unhandled_in.filter(|_| self.attempt == 0)
     }

@@ -7,7 +7,7 @@ use crate::{
     expectations::{
         Fact,
         Invariant::{JobsKeepToOnePath, RepeatsAreHarmless, SingleAttemptsStartOnce},
-        Job, MessageStatus, Retention,
+        Job, MessageStatus, Retention, Start,
     },
     features::Feature,
     history::{CHECKPOINT, Code, RECEIVE_NAMES, SIGNAL_NAMES},
@@ -27,7 +27,7 @@ impl Job {
             name != CHECKPOINT && !SIGNAL_NAMES.contains(&name) && !RECEIVE_NAMES.contains(&name)
         };
         let mut steps = self.saved.iter().filter(|it| is_step(it.name));
-        steps.any(|it| it.retention != Retention::Started(Some(token)))
+        steps.any(|it| self.starter_of(it.name) != Some(token))
             || self.sets.iter().any(|set| !set.is_dropped)
             || self.messages.iter().any(|it| matches!(it.status, MessageStatus::ReadBy(_)))
     }
@@ -35,18 +35,35 @@ impl Job {
     /// The attempt that has started this step without an outcome, unless the job was retried since.
     fn starter_of(&self, name: &str) -> Option<Token> {
         match self.saved.iter().find(|it| it.name == name)?.retention {
-            Retention::Started(token) => token,
+            Retention::Started(start) => start.map(|start| start.token),
             _ => None,
         }
     }
 
-    fn start_step(&mut self, name: &'static str, token: Token) {
+    /// Whether an earlier attempt has started a step with one attempt, and saved no outcome.
+    fn has_interrupted_step(&self, token: Token) -> bool {
+        self.saved.iter().any(|it| {
+            matches!(it.retention, Retention::Started(Some(start)) if start.is_only_attempt && start.token != token)
+        })
+    }
+
+    /// A release with a delay doesn't interrupt the attempt's steps.
+    pub(super) fn snooze_steps(&mut self, token: Token) {
+        for step in &mut self.saved {
+            if let Retention::Started(start) = &mut step.retention {
+                start.take_if(|start| start.token == token);
+            }
+        }
+    }
+
+    fn start_step(&mut self, name: &'static str, start: Start) {
+        let token = start.token;
         let has_outcome = self.saved.iter().any(|it| it.name == name && it.value.is_some());
         if has_outcome || self.starter_of(name) == Some(token) {
             return;
         }
         let stays_replaced = self.is(Fact::Replaced);
-        self.saved_last(name).retention = Retention::Started(Some(token));
+        self.saved_last(name).retention = Retention::Started(Some(start));
         self.facts.extend(stays_replaced.then_some(Fact::Replaced));
     }
 }
@@ -76,9 +93,10 @@ impl Run {
         let is_new = step.is_none_or(|(name, _)| job.saved.iter().all(|it| it.name != name));
         let is_exempt = job.is(Fact::RetriedInPart) || job.source.is_some();
         let must_stop = code == Code::Other && is_new && job.has_begun_path(token) && !is_exempt;
-        let is_interrupted = step.is_some_and(|(name, attempts)| {
-            attempts == 1 && job.starter_of(name).is_some_and(|starter| starter != token)
-        });
+        let is_interrupted = job.has_interrupted_step(token)
+            || step.is_some_and(|(name, attempts)| {
+                attempts == 1 && job.starter_of(name).is_some_and(|starter| starter != token)
+            });
 
         let Some(CommandReply::Proceeded(verdict)) = self.send_about(position, command.clone())
         else {
@@ -101,9 +119,14 @@ impl Run {
         let job = &mut self.users.jobs[position];
         job.effects.insert(Feature::Path);
         match step {
-            _ if has_missed => self.note_stop(position),
+            _ if has_missed => {
+                job.snooze_steps(token);
+                self.note_stop(position);
+            }
             _ if has_failed => _ = job.facts.insert(Fact::Refused),
-            Some((name, _)) => job.start_step(name, token),
+            Some((name, attempts)) => {
+                job.start_step(name, Start { token, is_only_attempt: attempts == 1 })
+            }
             None => {}
         }
     }

@@ -245,6 +245,9 @@ impl Model {
         let (backoff_ms, has_children) =
             self.page_backoff(at).filter(|_| is_snooze).unwrap_or_default();
         self.end_attempt(at, AttemptEnd::Released, reason);
+        if is_snooze {
+            self.snooze_steps(at, release.holding.token.0);
+        }
         if is_unstarted && self.follows(Rule::UnstartedJobsExpire) {
             self.jobs[at].expires_at = deadline;
         }

@@ -110,15 +110,82 @@ impl Model {
         Some(((*name).clone(), has_begun || is_changed))
     }
 
-    /// The step that the run asks for, if an earlier attempt of the job has used up its only attempt.
+    /// The oldest step whose only attempt an earlier attempt of the job has used up.
     fn interrupted(&self, at: usize, call: &Proceed) -> Option<StepName> {
-        let NextCall::Step { name, max_attempts } = &call.next else { return None };
         let job = &self.jobs[at];
-        let starter = job.error_items().find(|it| it.failure.name == *name)?.started_by?;
-        let is_interrupted = starter != call.holding.token.0
-            && max_attempts.unwrap_or(self.step_attempts(job)) == 1
-            && self.follows_10(Rule::InterruptedStepsFail);
-        is_interrupted.then(|| name.clone())
+        let asked_once = match &call.next {
+            NextCall::Step { name, max_attempts }
+                if max_attempts.unwrap_or(self.step_attempts(job)) == 1 =>
+            {
+                Some(name)
+            }
+            _ => None,
+        };
+        let interrupted = job.error_items().find(|item| {
+            let is_once = item.is_only_attempt
+                && self.follows_10(Rule::InterruptedStepsBlockAllCalls)
+                || asked_once == Some(&item.failure.name);
+            is_once && item.started_by.is_some_and(|starter| starter != call.holding.token.0)
+        });
+        let interrupted = interrupted.filter(|_| self.follows_10(Rule::InterruptedStepsFail));
+        interrupted.map(|item| item.failure.name.clone())
+    }
+
+    /// The indexes of the optional items that would be required, and that a run hasn't called.
+    fn uncalled_optional(&self, at: usize, report: &RunReport, token: u64) -> Vec<usize> {
+        let (job, mut is_optional) = (&self.jobs[at], false);
+        let mut uncalled = Vec::new();
+        for (index, item) in job.saved.iter().enumerate() {
+            let call = match item {
+                Item::OptionalFrom | Item::OptionalUntil => {
+                    is_optional = matches!(item, Item::OptionalFrom);
+                    continue;
+                }
+                Item::Value((SaveTarget::Step(name), ..)) => (OutcomeKind::Step, name),
+                Item::Error(error) if error.started_by != Some(token) => {
+                    (OutcomeKind::Step, &error.failure.name)
+                }
+                Item::Wait(wait)
+                    if self.set_named(job, &wait.name).is_some()
+                        || wait.is_read && wait.signal.is_some() && !wait.is_sleep =>
+                {
+                    (OutcomeKind::Wait, &wait.name)
+                }
+                _ => continue,
+            };
+            if is_optional && !report.called.contains(&(call.0, call.1.clone())) {
+                uncalled.push(index);
+            }
+        }
+        uncalled
+    }
+
+    /// Only the items from the first to the last uncalled one stay optional. Returns whether there are any.
+    fn narrow_optional(&mut self, at: usize, report: &RunReport, token: u64) -> bool {
+        let uncalled = self.uncalled_optional(at, report, token);
+        if self.ignores(Rule::ReplayedCallsAreRequired) {
+            return !uncalled.is_empty();
+        }
+        let mut narrowed = Vec::new();
+        for (index, item) in std::mem::take(&mut self.jobs[at].saved).into_iter().enumerate() {
+            narrowed.extend((uncalled.first() == Some(&index)).then_some(Item::OptionalFrom));
+            narrowed.extend((!item.is_mark()).then_some(item));
+            narrowed.extend((uncalled.last() == Some(&index)).then_some(Item::OptionalUntil));
+        }
+        self.jobs[at].saved = narrowed;
+        !uncalled.is_empty()
+    }
+
+    /// The steps that an attempt is running have asked to run again later, so they aren't interrupted.
+    pub(super) fn snooze_steps(&mut self, at: usize, token: u64) {
+        if !self.follows_10(Rule::SnoozesAreNoInterruptions) {
+            return;
+        }
+        for item in &mut self.jobs[at].saved {
+            if let Item::Error(error) = item {
+                error.started_by.take_if(|starter| *starter == token);
+            }
+        }
     }
 
     pub(super) fn proceed(&mut self, call: &Proceed) -> Result<CommandReply, Rejection> {
@@ -153,14 +220,16 @@ impl Model {
                 Verdict::Stopped(obstacle)
             }
             None => {
-                if let NextCall::Step { name, .. } = &call.next {
-                    self.start_step(at, &call.holding, name)?;
+                if let NextCall::Step { name, max_attempts } = &call.next {
+                    self.start_step(at, &call.holding, name, *max_attempts)?;
                 }
+                let has_optional = (call.report.as_ref())
+                    .is_some_and(|report| self.narrow_optional(at, report, call.holding.token.0));
                 if missed.is_none() && self.follows_10(Rule::CatchingUpEndsStops) {
                     self.rev += u64::from(self.jobs[at].stop.is_some());
                     self.end_stop(at, "stop ends when a run catches up");
                 }
-                Verdict::Allowed { is_caught_up: missed.is_none() }
+                Verdict::Allowed { is_caught_up: missed.is_none() && !has_optional }
             }
         };
         Ok(CommandReply::Proceeded(verdict))
@@ -172,8 +241,10 @@ impl Model {
         at: usize,
         holding: &LeaseRef,
         name: &StepName,
+        max_attempts: Option<u32>,
     ) -> Result<(), Rejection> {
         let job = &self.jobs[at];
+        let is_only_attempt = max_attempts.unwrap_or(self.step_attempts(job)) == 1;
         let known = job.error_items().find(|it| it.failure.name == *name);
         let has_value = job.saved_values().iter().any(|it| it.0 == SaveTarget::Step(name.clone()));
         let has_error = known.is_some_and(|it| it.failure.attempt > 0)
@@ -190,7 +261,8 @@ impl Model {
         self.start(holding)?;
         self.rev += 1;
         self.jobs[at].saved.retain(|it| !it.is_error_of(name));
-        self.keep(at, Item::Error(ErrorItem::start(name, holding.token.0, WallMs(self.wall))));
+        let start = ErrorItem::start(name, holding.token.0, is_only_attempt, WallMs(self.wall));
+        self.keep(at, Item::Error(start));
         if self.ignores(Rule::StartsAreNoProgress) {
             self.count_outcome(at);
         }

@@ -194,7 +194,10 @@ impl Model {
         let text = Key::SignalText(name.clone(), value.clone());
         let digest = digest.filter(|_| self.follows_8(Rule::SignalsIgnoreSpelling));
         let key = digest.map_or(text.clone(), |digest| Key::SignalDigest(name.clone(), digest));
-        if self.knows_key(id, &key) || self.knows_key(id, &text) {
+        let is_wake =
+            self.position_of(id).is_some_and(|at| self.jobs[at].wait_named(name).is_sleep)
+                && self.version >= 10;
+        if !is_wake && (self.knows_key(id, &key) || self.knows_key(id, &text)) {
             self.encounter("signal known by its key");
             return Ok(CommandReply::Signalled(CallEffect::Duplicate));
         }

@@ -25,6 +25,8 @@ pub(super) struct ErrorItem {
     listed_by: Option<u64>,
     /// The token of the attempt that started the step, until a retry.
     pub(super) started_by: Option<u64>,
+    /// Whether the step had one attempt when it started.
+    pub(super) is_only_attempt: bool,
 }
 
 /// The steps that count as started after a retry has forgotten their errors.
@@ -41,8 +43,8 @@ pub(super) enum KeptNames {
 pub(crate) type ShownError = (StepFailure, Arc<str>, WallMs, bool);
 
 impl ErrorItem {
-    pub(super) fn start(name: &StepName, token: u64, at: WallMs) -> Self {
-        let (name, kind) = (name.clone(), "".into());
+    pub(super) fn start(name: &StepName, token: u64, is_only_attempt: bool, at: WallMs) -> Self {
+        let (name, kind) = (name.clone(), if is_only_attempt { "only attempt" } else { "" }.into());
         Self {
             failure: StepFailure { name, kind, attempt: 0, is_final: false, retry_in_ms: None },
             message: "".into(),
@@ -50,6 +52,7 @@ impl ErrorItem {
             backoff_until: None,
             listed_by: None,
             started_by: Some(token),
+            is_only_attempt,
         }
     }
 
@@ -196,6 +199,7 @@ impl Model {
             backoff_until: (!failure.is_final).then_some(now + delay_ms),
             listed_by: None,
             started_by: None,
+            is_only_attempt: false,
         };
         let retry_in_ms = error.retry_in_ms(now);
         self.encounter_if(drops_retry, "step's retry dropped");

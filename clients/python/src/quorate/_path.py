@@ -33,19 +33,11 @@ class Path:
         """Return whether a step that has its turn must run now. Otherwise it asks again in its next turn."""
         request = {"step": step.name} | ({"max_attempts": max_attempts} if max_attempts else {})
         progress = self._history.progress
-        response = await self._ask(request)
-        if _is_allowed(response):
+        if _is_allowed(await self._ask(request)):
             return True
 
         step.is_running = False
-        if not response["caught_up"]:
-            return await self._branches_rest(step, progress) and await self._stop(request, step)
-
-        # No other branch can change the response, and none may compensate a step that was interrupted.
-        with self._scheduler.stopping():
-            while not await self._stop(request, step):
-                pass
-        return True
+        return await self._branches_rest(step, progress) and await self._stop(request, step)
 
     async def before_wait(self, wait: Call) -> None:
         """Return once a new wait or child set is allowed or dropped."""

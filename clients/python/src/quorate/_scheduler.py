@@ -45,8 +45,6 @@ class Scheduler:
         self._is_releasing = False
         #: The program's own releases that wait for steps. No other release may overtake them.
         self._snoozes: set[object] = set()
-        #: The steps for which the job is about to stop. No other step may start.
-        self._stops: set[object] = set()
         self._drain_deadline = inf
 
     async def await_turn(self, call: Call) -> None:
@@ -56,7 +54,7 @@ class Scheduler:
             self._check()
             with self._lock:
                 # An outcome that is being delivered may cancel a retry.
-                is_held_back = self._is_releasing or self._stops
+                is_held_back = self._is_releasing
                 if not is_held_back and self._is_due(call) and (not call.error or self.is_caught_up()):
                     call.is_running = True
             return call.is_running
@@ -239,15 +237,6 @@ class Scheduler:
             yield self._is_releasing
         finally:
             self._is_releasing = False
-
-    @contextmanager
-    def stopping(self) -> Iterator[None]:
-        """Hold new steps back within the block, while the running steps finish."""
-        self._stops.add(this := object())
-        try:
-            yield
-        finally:
-            self._stops.discard(this)
 
     def leave_step(self) -> None:
         """Keep a step that ends the attempt itself from waiting for its own end."""

@@ -395,8 +395,60 @@ fn the_calls_after_a_retried_failure_are_neither_required_nor_begun() {
     let (job, names) = (id_of("a"), vec![name("ship")]);
     bench.act(Action::RetryOnly { job, names, dependencies: Dependencies::Await }).unwrap();
     let grant = bench.claim();
-    assert_eq!(bench.verdict(asking(&grant, &["ship"], NextCall::End)), CAUGHT_UP);
+    assert_eq!(bench.verdict(asking(&grant, &["ship"], NextCall::End)), BEHIND);
     assert_eq!(bench.verdict(asking(&grant, &[], next_step("refund"))), stopped_at("ship"));
+}
+
+#[test]
+fn an_optional_step_is_required_again_once_a_run_has_replayed_it() {
+    let (mut bench, grant) = running();
+    bench.run_all([error(&grant, "mail", true), outcome(&grant, "alert"), outcome(&grant, "ship")]);
+    bench.fail(&grant, Retry::Never).unwrap();
+    let (job, names) = (id_of("a"), vec![name("mail")]);
+    bench.act(Action::RetryOnly { job, names, dependencies: Dependencies::Await }).unwrap();
+    let grant = bench.claim();
+    assert_eq!(bench.verdict(asking(&grant, &["mail", "ship"], next_step("bill"))), BEHIND);
+
+    let grant = bench.next_run(&grant);
+    bench.reload();
+    let refund = asking(&grant, &["mail", "bill"], next_step("refund"));
+    assert_eq!(bench.verdict(refund), stopped_at("ship"));
+}
+
+#[test]
+fn no_branch_goes_on_beside_an_interrupted_step_with_one_attempt() {
+    for next in [next_step("refund"), NextCall::Wait(name("pause")), NextCall::End] {
+        let (mut bench, grant) = running();
+        bench.run_all([asking(&grant, &[], only_attempt("ship")).into()]);
+        let grant = bench.next_run(&grant);
+        let interrupted = Verdict::Stopped(PathObstacle::Interrupted(name("ship")));
+        assert_eq!(bench.verdict(asking(&grant, &["ship"], next)), interrupted);
+    }
+}
+
+#[test]
+fn a_step_with_one_attempt_may_snooze() {
+    let (mut bench, grant) = running();
+    let snooze = Command::Release(Release { holding: held(&grant), delay_ms: 1 });
+    bench.run_all([asking(&grant, &[], only_attempt("poll")).into(), snooze]);
+    bench.pass(1);
+    let grant = bench.claim();
+    assert_eq!(bench.verdict(asking(&grant, &["poll"], only_attempt("poll"))), CAUGHT_UP);
+}
+
+#[test]
+fn a_sleep_can_be_woken_in_every_round() {
+    let (mut bench, mut grant) = running();
+    for _ in 0..2 {
+        let wake = Signal { job: id_of("a"), name: name("tick"), value: "null".into() };
+        bench.run_all([sleep(&grant, "tick", HOUR_MS).into(), Command::Signal(Box::new(wake))]);
+        assert_eq!(bench.state_of("a"), Pending);
+
+        grant = bench.claim();
+        let restart = Restart { holding: held(&grant), value: "1".into() };
+        bench.run_all([sleep(&grant, "tick", HOUR_MS).into(), Command::Restart(Box::new(restart))]);
+        grant = bench.claim();
+    }
 }
 
 #[test]
