@@ -272,12 +272,13 @@ impl RunArgs {
         let ended = tokio::select! {
             biased;
             () = dir.announced(&[Marker::Ended]) => StopReason::Stopped,
-            end = script_end => StopReason::Command(end),
+            end = script_end => StopReason::Command(Box::new(end)),
             ended = hold(client, worker, &work, &mut term) => StopReason::Lease(ended),
             () = signals.next() => StopReason::Signal,
         };
         match ended {
             StopReason::Command(end) => {
+                let end = *end;
                 let job = RunningJob { settle_until: term.until(), ..job };
                 let settle = async {
                     if end.as_ref().is_ok_and(ScriptEnd::is_workflow) {
@@ -382,7 +383,7 @@ enum RunEnd {
 
 /// The reason why the command stopped running.
 enum StopReason {
-    Command(io::Result<ScriptEnd>),
+    Command(Box<io::Result<ScriptEnd>>),
     /// The servers have refused a step or a wait, and ended the attempt.
     Stopped,
     Lease(LeaseEndReason),

@@ -125,7 +125,7 @@ impl Run {
             }
             _ if has_failed => _ = job.facts.insert(Fact::Refused),
             Some((name, attempts)) => {
-                job.start_step(name, Start { token, is_only_attempt: attempts == 1 })
+                job.start_step(name, Start { token, is_only_attempt: attempts == 1 });
             }
             None => {}
         }
