@@ -233,6 +233,10 @@ fn a_retry_that_is_due_during_a_release_waits_for_the_next_run() {
     let _worker = workflow(&user, &script);
     until_written(&user, "end", "over");
     assert_eq!(read(&user, "ran"), "aa");
+
+    // A receive that outlives this test would dial its port, which another test may have by then.
+    queue(&user, "send j go");
+    job_when(&user, "completed");
 }
 
 #[test]

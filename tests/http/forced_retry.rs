@@ -171,3 +171,24 @@ async fn why_never_advises_a_retry_that_discards_a_handled_failure() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_completed_workflow_starts_over_only_with_force() {
+    let site = server().await;
+    let work = claimed(&site, "refunded").await;
+    for (verb, body) in [error("ship"), value("refund"), ("complete", json!({}))] {
+        site.settle(verb, &work, body).await;
+    }
+
+    let (fresh, force) = (json!({"fresh": true}), json!({"force": true}));
+    for mode in [json!({}), fresh.clone(), json!({"dry_run": true})] {
+        let refusal = retry(&site, "refunded", &[&mode]).await;
+        assert_eq!(refusal.status, 409, "{mode}");
+        assert_eq!(refusal.json()["details"]["field"], "force", "{mode}");
+    }
+    assert_eq!(retry(&site, "refunded", &[&fresh, &force]).await.status, 200);
+
+    let plain = claimed(&site, "plain").await;
+    site.settle("complete", &plain, json!({})).await;
+    assert_eq!(retry(&site, "plain", &[]).await.status, 200);
+}

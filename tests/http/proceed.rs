@@ -321,7 +321,8 @@ async fn the_previous_value_is_saved_whatever_the_status() {
     let mut run = Run::first(&site).await;
     run.start("a").await;
     for value in [1, 2] {
-        let body = json!({"step": "b", "caught_up": true, "save": {"step": "a", "value": value}});
+        let save = json!({"step": "a", "value": value});
+        let body = json!({"step": "b", "max_attempts": 3, "caught_up": true, "save": save});
         assert_eq!(run.status(body).await, "allowed");
     }
     let first = saved(&site).await;

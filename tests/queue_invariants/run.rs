@@ -433,7 +433,10 @@ impl Run {
                 vec![release(ms)]
             }
             End::RetryAfter { ms, counts } => {
-                job.not_before = now + ms;
+                // A parent that has added only some of its children wakes when those have ended.
+                if counts || !lacks_children {
+                    job.not_before = now + ms;
+                }
                 if job.add.conditions.share.is_some() {
                     limits.share.paused_until = limits.share.paused_until.max(now + ms);
                 }

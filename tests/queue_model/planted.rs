@@ -711,8 +711,10 @@ fn is_noticed(seed: u64, rule: Rule) -> bool {
     let has_keys = RULES_WITH_KEYS.contains(&rule);
     let gives_up = RULES_OF_GIVING_UP.contains(&rule);
     let resumes = RULES_OF_RESUMING.contains(&rule);
+    // From version 10 on, stops and starts of steps leave too few of the releases that show these.
+    let is_about_releases = matches!(rule, Rule::SnoozesAge | Rule::AgeAfterDrain);
     let profile = Profile {
-        version: queue::VERSION,
+        version: if is_about_releases { 9 } else { queue::VERSION },
         has_tokens: true,
         has_keys,
         gives_up,

@@ -13,13 +13,16 @@ use crate::{
         },
         convert::{
             command,
-            present::{OperationResult, path::refused_retry},
+            present::{
+                OperationResult,
+                path::{refused_repeat, refused_retry},
+            },
         },
     },
     node::{Consistency, Unavailable, ValueAtRevision},
     queue::{
         Action, Dependencies, Discarded, JobId, Rejection, RequestId, RetryJobs, RetrySearch, Rev,
-        State,
+        State, Version,
     },
     wire::{Done, Retried, RetryRequest, RetryResponse},
 };
@@ -42,9 +45,8 @@ async fn retry_now(
     request: RetryRequest,
     dependencies: Dependencies,
 ) -> Result<RetryResponse, Failure> {
-    if let Retried::Job { work_id } = &request.which
-        && discards_outcomes(&request)
-    {
+    if let Retried::Job { work_id } = &request.which {
+        call.must_follow(Version::OLDEST_SERVED).await?;
         let request_id = call.request_id(request.request_id.clone())?;
         check_job(call, work_id, &request, dependencies, Some(&request_id)).await?;
     }
@@ -163,11 +165,8 @@ fn how_many(state: &State, retry: &RetryJobs) -> Option<usize> {
     Some(usize::try_from(count).unwrap_or(usize::MAX))
 }
 
-fn discards_outcomes(request: &RetryRequest) -> bool {
-    request.fresh || request.from.is_some() || !request.only.is_empty()
-}
-
-/// Checks that one job can be retried, and that this undoes no compensation by accident. The repeat of an applied request passes.
+/// Checks that one job can be retried, and that this undoes no compensation and repeats no finished workflow by accident.
+/// The repeat of an applied request passes.
 async fn check_job(
     call: &Call,
     job: &JobId,
@@ -175,28 +174,32 @@ async fn check_job(
     dependencies: Dependencies,
     request_id: Option<&RequestId>,
 ) -> Result<Rev, Failure> {
-    let handled_failure = |state: &State| {
+    let check = |state: &State| {
         if request_id.is_some_and(|id| state.remembers_operation(id)) {
             return Ok(None);
         }
         let discarded = if !request.only.is_empty() {
             state.check_retry_only(job, &request.only, dependencies)?;
-            Discarded::Only(&request.only)
-        } else if discards_outcomes(request) {
+            Some(Discarded::Only(&request.only))
+        } else if request.fresh || request.from.is_some() {
             state.check_retry_from(job, dependencies)?;
-            Discarded::From(state.can_forget(job, request.from.as_ref())?)
+            Some(Discarded::From(state.can_forget(job, request.from.as_ref())?))
         } else {
-            return state.can_retry(job, dependencies).map(|()| None);
+            state.can_retry(job, dependencies)?;
+            None
         };
-        Ok(state.handled_failure(job, discarded))
+
+        if state.has_completed_steps(job) {
+            return Ok(Some(refused_repeat(job)));
+        }
+        let failure = discarded.and_then(|discarded| state.handled_failure(job, discarded));
+        Ok(failure.map(|failure| refused_retry(job, &failure)))
     };
     let ValueAtRevision { value, rev } =
-        call.server.handle.read(Consistency::Linearizable, call.hold, handled_failure).await?;
+        call.server.handle.read(Consistency::Linearizable, call.hold, check).await?;
 
     match value.map_err(|rejection| refused(rejection, rev))? {
-        Some(failure) if !request.force => {
-            Err(Failure { rev: Some(rev), ..refused_retry(job, &failure).into() })
-        }
+        Some(error) if !request.force => Err(Failure { rev: Some(rev), ..error.into() }),
         _ => Ok(rev),
     }
 }

@@ -1,6 +1,9 @@
 //! Finds what a retry could undo: the steps that a job began after a failure, which may have compensated it.
 
-use crate::{JobId, RequestId, State, StepName, WaitStatus, state::FoundJobOrTombstone};
+use crate::{
+    JobId, JobState, RequestId, State, StepName, WaitStatus, model::job::AttemptFlags,
+    state::FoundJobOrTombstone,
+};
 
 /// The outcomes that a retry discards.
 #[derive(Debug, Clone, Copy)]
@@ -61,6 +64,13 @@ impl State {
 
         let later_steps: Vec<_> = later.into_iter().map(|(_, name)| name.clone()).collect();
         (!later_steps.is_empty()).then(|| HandledFailure { name: name.clone(), later_steps })
+    }
+
+    /// Whether a job has completed after it saved steps or checkpoints. Its values are gone, so a retry repeats all of them.
+    pub fn has_completed_steps(&self, id: &JobId) -> bool {
+        let Some(FoundJobOrTombstone::Job(job)) = self.find(id) else { return false };
+        job.state() == JobState::Completed
+            && job.attempts.iter().any(|attempt| attempt.has(AttemptFlags::ADVANCED))
     }
 
     /// Whether an operation with this id was applied, so that a repeat would only get its reply.

@@ -59,3 +59,12 @@ pub(crate) fn refused_retry(job: &JobId, failure: &HandledFailure) -> ApiError {
     );
     ApiError::new(Code::WrongState, error).with("field", "force").with("later_steps", names)
 }
+
+/// The error for a retry without `force` of a job that has completed its steps.
+pub(crate) fn refused_repeat(job: &JobId) -> ApiError {
+    let error = format!(
+        "Job {job} has completed, and its saved steps are gone. A retry would repeat all of them, even after a refund, so add a new \
+         job instead. Otherwise the retry requires `fresh` and `force`."
+    );
+    ApiError::new(Code::WrongState, error).with("field", "force")
+}
