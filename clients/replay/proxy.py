@@ -239,8 +239,10 @@ class Proxy:
             case.log(token, "started", fields["step"])
         elif response["status"] == "stopped" and "was interrupted" in response["reason"]:
             case.log(token, "report", "interrupted")
-            case.log(token, "interrupted", fields["step"])
-        elif response["status"] == "stopped":
+            # It rules out every call, so it may not be the requested step.
+            case.log(token, "interrupted", response["reason"].split()[1])
+        # Another branch's late request only learns that the attempt is over.
+        elif response["status"] == "stopped" and "an earlier call has ended" not in response["reason"]:
             case.log(token, "report", "stopped")
             case.log(token, "stopped", "path", response["reason"])
             # The server itself tries again after the first stop. Its later delays would only slow the test down.
