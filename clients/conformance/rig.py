@@ -15,6 +15,7 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
+from itertools import cycle, islice
 from pathlib import Path
 from typing import Any, BinaryIO, TypeVar
 
@@ -22,6 +23,8 @@ HOST = "127.0.0.1"
 #: How long a worker gets for anything that has no deadline of its own, s.
 TIMEOUT = 20
 T = TypeVar("T")
+#: Cases run in parallel, and a server's port is free until the server has started. So no two of them may try the same port.
+_PORTS = cycle(random.sample(range(10_000, 20_000), 10_000))
 
 
 class DutyError(Exception):
@@ -36,7 +39,7 @@ def expect(condition: object, problem: str) -> None:
 
 def listener() -> socket.socket:
     """Listen on a free port below the ephemeral range."""
-    for port in random.sample(range(10_000, 20_000), 100):
+    for port in islice(_PORTS, 100):
         with suppress(OSError):
             return socket.create_server((HOST, port))
     raise OSError("no port is free")
