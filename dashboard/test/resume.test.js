@@ -146,7 +146,7 @@ test("a failed workflow shows which steps a retry runs again, and forces a retry
 
   await press(page, "Start over…");
   await press(page, "Forget and retry");
-  await see(page.getByRole("dialog"), "saga has already handled a failure");
+  await see(page.getByRole("dialog"), "saga has already acted on this outcome");
   await press(page, "Close");
   assert.equal((await cluster.get("/work/get/saga")).state, "failed");
 

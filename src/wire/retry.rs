@@ -34,8 +34,8 @@ pub struct RetryRequest {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1))]
     pub only: Vec<StepName>,
-    /// With `fresh`, `from` or `only`: also discards a failure after which the job has begun other steps. These may have been a
-    /// refund or another compensation. Default: `false`, so such a retry gets `wrong_state` with `details.later_steps`.
+    /// With `work_id`: retries even if that could undo a refund or another compensation. Default: `false`, so such a retry gets
+    /// `wrong_state` with `details.field` set to `force`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub force: bool,
     /// Whether the call only shows what it would do. Default: `false`.
@@ -100,8 +100,8 @@ impl RetryRequest {
             (Some(mode), _) if matches!(request.which, Retried::Jobs(_)) => {
                 return Err(ApiError::invalid(mode, "requires `work_id`"));
             }
-            (None, _) if request.force => {
-                return Err(ApiError::invalid("force", "requires `fresh`, `from` or `only`"));
+            _ if request.force && matches!(request.which, Retried::Jobs(_)) => {
+                return Err(ApiError::invalid("force", "requires `work_id`"));
             }
             _ if has_only && request.only.is_empty() => {
                 return Err(ApiError::invalid("only", "must have at least one name"));

@@ -211,8 +211,8 @@ fn a_retry_resumes_unless_it_is_told_to_forget() {
     for (line, ran) in [
         ("add --id j --max-attempts 1", "abc"),
         ("retry j", ""),
-        ("retry j --from b", "bc"),
-        ("retry j --fresh", "abc"),
+        ("retry j --from b --force", "bc"),
+        ("retry j --fresh --force", "abc"),
     ] {
         user.write("ran", "");
         queue(&user, line);

@@ -1,4 +1,4 @@
-//! A retry with `only`, `from` or `fresh` requires `force` if it would discard a failure that the job has acted on.
+//! A retry requires `force` if it could undo a compensation.
 
 use serde_json::{Value, json};
 
@@ -58,6 +58,19 @@ async fn retry(site: &TestNode, id: &str, parts: &[&Value]) -> Reply {
     site.post("/work/retry", &body.to_string()).await
 }
 
+/// Checks that neither kind of bulk retry touches the only job of a queue in this state.
+async fn assert_skipped_in_bulk(site: &TestNode, queue: &str, state: &str) {
+    let by_queue = site.call("/work/retry", json!({"queue": queue, "state": state})).await;
+    assert_eq!(json!([by_queue["count"], by_queue["skipped"]]), json!([0, 1]), "{by_queue}");
+
+    for dry_run in [true, false] {
+        let filter = json!({"queue": queue, "states": [state]});
+        let body = json!({"do": "retry", "where": filter, "dry_run": dry_run});
+        let by_filter = site.call("/work/bulk", body).await;
+        assert_eq!(json!([by_filter["count"], by_filter["skipped"]]), json!([0, 1]), "{by_filter}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retry_that_would_ship_a_refunded_order_requires_force() {
     let site = server().await;
@@ -74,7 +87,8 @@ async fn a_retry_that_would_ship_a_refunded_order_requires_force() {
         for parts in [&[&mode, &dry_run][..], &[&mode]] {
             let details = retry(&site, id, parts).await.failed(409, "wrong_state");
             assert_eq!(details["field"], "force", "{id}");
-            assert_eq!(details["later_steps"], json!(["refund", "apologize"]), "{id}");
+            let later_steps = details["later_steps"].as_array().unwrap();
+            assert!(later_steps.ends_with(&[json!("refund"), json!("apologize")]), "{id}");
         }
         let planned = retry(&site, id, &[&mode, &force, &dry_run]).await.json();
         assert_eq!(planned["work_ids"], json!([id]));
@@ -87,8 +101,13 @@ async fn a_retry_that_would_ship_a_refunded_order_requires_force() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_timeout_and_a_failed_set_of_children_count_as_failures() {
+async fn any_outcome_may_have_chosen_the_refund() {
     let site = server().await;
+    let work = claimed(&site, "decided").await;
+    fail_after(&site, &work, &[value("check"), value("refund")]).await;
+    let work = claimed(&site, "told").await;
+    site.call("/work/send", json!({"work_id": "told", "topic": "yes"})).await;
+    fail_after(&site, &work, &[timeout("answer"), value("refund")]).await;
     let work = claimed(&site, "late").await;
     fail_after(&site, &work, &[timeout("ship"), value("refund")]).await;
     let work = claimed(&site, "parent").await;
@@ -96,6 +115,8 @@ async fn a_timeout_and_a_failed_set_of_children_count_as_failures() {
     fail_after(&site, &work, &[value("refund")]).await;
 
     for (id, mode) in [
+        ("decided", json!({"from": "check"})),
+        ("told", json!({"fresh": true})),
         ("late", json!({"from": "ship"})),
         ("parent", json!({"from": "ship"})),
         ("parent", json!({"only": ["ship"]})),
@@ -113,13 +134,13 @@ async fn a_retry_that_undoes_no_compensation_requires_no_force() {
         ("plain", &refunded[..], json!({})),
         ("after-the-failure", &refunded, json!({"from": "refund"})),
         ("unhandled", &refunded[..2], json!({"only": ["ship"]})),
-        ("no-failure", &[value("charge"), value("ship")], json!({"fresh": true})),
+        ("last-step", &[value("charge"), value("ship")], json!({"from": "ship"})),
     ] {
         fail_after(&site, &claimed(&site, id).await, calls).await;
         let reply = retry(&site, id, &[&mode]).await;
         assert_eq!(reply.status, 200, "{id}: {reply:?}");
     }
-    site.refuses("/work/retry", json!({"work_id": "plain", "force": true}), "force").await;
+    site.refuses("/work/retry", json!({"queue": "plain", "force": true}), "force").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -180,15 +201,33 @@ async fn a_completed_workflow_starts_over_only_with_force() {
         site.settle(verb, &work, body).await;
     }
 
-    let (fresh, force) = (json!({"fresh": true}), json!({"force": true}));
-    for mode in [json!({}), fresh.clone(), json!({"dry_run": true})] {
+    let force = json!({"force": true});
+    for mode in [json!({}), json!({"fresh": true}), json!({"dry_run": true})] {
         let refusal = retry(&site, "refunded", &[&mode]).await;
         assert_eq!(refusal.status, 409, "{mode}");
         assert_eq!(refusal.json()["details"]["field"], "force", "{mode}");
     }
-    assert_eq!(retry(&site, "refunded", &[&fresh, &force]).await.status, 200);
+    assert_skipped_in_bulk(&site, "refunded", "completed").await;
+    assert_eq!(retry(&site, "refunded", &[&force]).await.status, 200);
 
     let plain = claimed(&site, "plain").await;
     site.settle("complete", &plain, json!({})).await;
     assert_eq!(retry(&site, "plain", &[]).await.status, 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_child_whose_parent_has_refunded_and_completed_runs_only_with_force() {
+    let site = server().await;
+    let work = claimed(&site, "parent").await;
+    fail_children(&site, &work).await;
+    for (verb, body) in [value("refund"), ("complete", json!({}))] {
+        site.settle(verb, &work, body).await;
+    }
+    let failed = site.get("/work/list?queue=parcels").await.json();
+    let child = failed["jobs"][0]["work_id"].as_str().unwrap();
+
+    assert_eq!(retry(&site, child, &[]).await.failed(409, "wrong_state")["field"], "force");
+    assert_skipped_in_bulk(&site, "parcels", "failed").await;
+    assert_eq!(retry(&site, child, &[&json!({"force": true})]).await.status, 200);
+    assert_eq!(site.state_of(child).await, "pending");
 }

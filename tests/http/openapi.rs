@@ -267,7 +267,6 @@ async fn the_schemas_of_requests_are_what_the_server_reads() {
                     body["caught_up"] = json!(true);
                     body["step"] = if name == "wait" { Value::Null } else { json!("a") };
                 }
-                ("/work/retry", "force") => body["fresh"] = json!(true),
                 ("/work/save", "error") => {
                     (body["workflow"], body["value"]) = (json!(true), Value::Null);
                 }

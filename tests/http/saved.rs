@@ -112,7 +112,7 @@ async fn a_retry_resumes_unless_it_is_told_to_forget() {
         site.settle("save", &work, json!({"step": step, "value": null})).await;
     }
     for (mut retry, left) in
-        [(json!({}), 3), (json!({"from": "b"}), 1), (json!({"fresh": true}), 0)]
+        [(json!({}), 3), (json!({"from": "b", "force": true}), 1), (json!({"fresh": true}), 0)]
     {
         site.call("/work/cancel", json!({"work_id": "j"})).await;
         for dry_run in [true, false] {

@@ -285,6 +285,8 @@ pub(crate) enum Rule {
     BatchIdsAreReused,
     PagesRepeatAfterRelease,
     OtherDependentsPassCancels,
+    BulkRetriesSkipCompletedSteps,
+    BulkRetriesSkipAbandonedChildren,
     MissedCallsStop,
     StartedStepsAreRequired,
     ReceivesAreRequired,
@@ -575,7 +577,8 @@ const RULES_OF_WORKFLOWS: [Rule; 61] = [
 ];
 
 /// The rules that runs with child sets notice, by the bug that ignoring them plants.
-const RULES_OF_CHILDREN: [Rule; 45] = [
+const RULES_OF_CHILDREN: [Rule; 46] = [
+    Rule::BulkRetriesSkipAbandonedChildren,
     // An early callback.
     Rule::CancelsPrecedeCallbacks,
     Rule::RetrySweepsHoldWaits,
@@ -631,7 +634,8 @@ const RULES_OF_CHILDREN: [Rule; 45] = [
 ];
 
 /// The rules of version 10 that runs with workflows notice.
-const RULES_OF_THE_PATH: [Rule; 36] = [
+const RULES_OF_THE_PATH: [Rule; 37] = [
+    Rule::BulkRetriesSkipCompletedSteps,
     Rule::MissedCallsStop,
     Rule::StartedStepsAreRequired,
     Rule::ReceivesAreRequired,

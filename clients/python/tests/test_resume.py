@@ -311,7 +311,7 @@ def test_a_retry_resumes_unless_it_forgets(app, workflow, client):
     with running(app.worker()):
         job = work.options(max_attempts=1).add()
         assert "WaitTimedOut" in job.wait(20).error
-        for options, repeated in (({}, []), ({"from_": "b"}, ["b"]), ({"fresh": True}, ["a", "b"])):
+        for options, repeated in (({}, []), ({"from_": "b"}, ["b"]), ({"fresh": True, "force": True}, ["a", "b"])):
             calls.clear()
             client.retry(job.id, **options)
             assert (job.wait(20).state, calls) == ("failed", repeated)

@@ -122,7 +122,7 @@ export interface RetryOptions {
   from?: string;
   /** Runs these failed steps or child sets again, and keeps all else. */
   only?: string | readonly string[];
-  /** Lets `fresh`, `from` or `only` discard a failure after which the job has begun other steps, such as a refund: false. */
+  /** Retries even if that could undo a compensation, such as a refund: false. */
   force?: boolean;
 }
 

@@ -182,7 +182,7 @@ test("a retry resumes, or forgets from a name, or starts over", async (context) 
     await job.receive("late", "late", { timeoutMs: 50 });
   }, WORKFLOW);
   const added = await add("retried", { maxAttempts: 1 });
-  for (const options of [undefined, {}, { from: "b" }, { fresh: true }]) {
+  for (const options of [undefined, {}, { from: "b" }, { fresh: true, force: true }]) {
     if (options) await client.retry("retried", options);
     await assert.rejects(added.result(IN_TIME), /WaitTimedOut: timed out waiting for the message for late/);
     ran.push(",");

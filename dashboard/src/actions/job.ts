@@ -64,6 +64,7 @@ async function retry(work_id: string, options: RetryOptions = {}) {
     const { field, later_steps } = error.details ?? {};
     if (Array.isArray(later_steps))
       throw new OverridableError(error.message, forceRetry(work_id, options, error.message, later_steps.map(String)));
+    if (field === "force") throw new OverridableError(error.message, forceRepeat(work_id, options, error.message));
     if (field === "ignore_dependencies") throw new OverridableError(error.message, retryIgnoringDependencies(work_id, options));
     throw error;
   }
@@ -91,11 +92,23 @@ function retryIgnoringDependencies(work_id: string, options: RetryOptions): Acti
 
 function forceRetry(work_id: string, options: RetryOptions, refusal: string, laterSteps: string[]): Action {
   const confirm = {
-    title: `${work_id} has already handled a failure`,
+    title: `${work_id} has already acted on this outcome`,
     refusal,
-    text: "A retry doesn't undo the steps that began after the failure:",
+    text: "A retry doesn't undo the steps that began after it:",
     names: laterSteps,
     consent: "I have checked these steps, and the job may take another path",
+    button: "Force the retry",
+  };
+  return retryAnyway(work_id, { ...options, force: true }, confirm);
+}
+
+/** For a completed workflow, or a child whose parent has gone on. The server no longer knows which steps followed. */
+function forceRepeat(work_id: string, options: RetryOptions, refusal: string): Action {
+  const confirm = {
+    title: `Run ${work_id} again?`,
+    refusal,
+    text: "A retry doesn't undo a refund or any other compensation.",
+    consent: "I have checked that this work may still be done",
     button: "Force the retry",
   };
   return retryAnyway(work_id, { ...options, force: true }, confirm);

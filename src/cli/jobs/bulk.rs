@@ -93,7 +93,7 @@ impl BulkOperation {
     pub(super) fn skipped(&self, count: u64) -> String {
         let why = match self.deed {
             BulkDeed::Retry => {
-                "a dependency expired and is gone (use --ignore-dependencies to run without it), or the queue was deleted, or the payload exceeds the queue's max_bytes, or a workflow has unsaved steps (`queue retry ID` explains that), or a child's parent has read its outcome (retry the parent)"
+                "a dependency expired and is gone (use --ignore-dependencies to run without it), or the queue was deleted, or the payload exceeds the queue's max_bytes, or the retry could undo a workflow's compensation. `queue retry ID` explains each case"
             }
             BulkDeed::Change if self.change.as_ref().is_some_and(|it| it.back) => {
                 "the source queue was deleted (use --to QUEUE), or the job was claimed or has ended"

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use clap::{ArgGroup, Args};
+use clap::Args;
 use serde_json::{Value, json};
 
 use super::bulk::{BulkOperation, JobLimitArgs};
@@ -38,8 +38,9 @@ Without --all or --limit, it stops after 100 jobs. `queue errors` shows the erro
 Retrying a batch also retries its unsuccessful children. So does retrying a parent, unless it has
 acted on their failure.
 
---only, --from and --fresh are refused if they would discard a failure after which the job has
-begun other steps. Those may be a compensation, such as a refund, so add a new job instead.";
+A retry that could undo a compensation, such as a refund, is refused, or skipped in bulk. That is
+one that discards an outcome after which the job began other steps, repeats a completed workflow,
+or runs a child whose parent has gone on without it. Add a new job instead.";
 
 /// Run failed or other finished jobs again, with all their attempts.
 ///
@@ -49,7 +50,6 @@ begun other steps. Those may be a compensation, such as a refund, so add a new j
     override_usage = "queue retry <ID>...\n       queue retry --queue <QUEUE>|--error <TEXT>|… [--all]"
 )]
 #[command(after_help = EXAMPLES, group = job_or_filter())]
-#[command(group = ArgGroup::new("discard").args(["fresh", "from", "only"]).multiple(true))]
 #[expect(clippy::struct_excessive_bools, reason = "they are the flags of the command")]
 pub(crate) struct RetryArgs {
     /// Id of the job.
@@ -78,8 +78,8 @@ pub(crate) struct RetryArgs {
     #[arg(long, value_name = "NAME", value_parser = StepName::parse, requires = "work_id",
           conflicts_with_all = ["more", "filter", "from", "fresh"])]
     only: Vec<StepName>,
-    /// With --only, --from or --fresh: discard a failure even if the job has acted on it. This can ship a refunded order.
-    #[arg(long, requires = "discard")]
+    /// Retry even if that could undo a compensation. This can ship a refunded order.
+    #[arg(long, requires = "work_id", conflicts_with_all = ["more", "filter"])]
     force: bool,
     #[command(flatten)]
     which: FilterArgs,
@@ -172,7 +172,7 @@ async fn retry_once(session: &Session, request: RetryRequest) -> Result<Exit, Fa
     Ok(Exit::OK)
 }
 
-/// Adds the steps that may have compensated a failure, or the way out for a dead letter, which is waiting and so can't be
+/// Adds the steps that may have been a compensation, or the way out for a dead letter, which is waiting and so can't be
 /// retried.
 async fn explained(session: &Session, which: &Retried, error: ClientError) -> Failure {
     let later_steps = later_steps(&error);
@@ -355,7 +355,7 @@ mod tests {
             (&["a", "--queue", "q"], "cannot be used"),
             (&["a", "b", "--fresh"], "cannot be used"),
             (&["--queue", "q", "--from", "s"], "cannot be used"),
-            (&["a", "--force"], "--only"),
+            (&["a", "b", "--force"], "cannot be used"),
             (&["a", "--limit", "3"], "--limit"),
             (&["--queue", "q", "--all", "--limit", "3"], "cannot be used"),
             (&["--queue", "q", "--state", "pending"], "expired"),

@@ -185,7 +185,8 @@ fn is_skipped(state: &State, action: &BulkAction, job: &JobId) -> bool {
         BulkAction::RetryIgnoringDependencies => Dependencies::Ignore,
         _ => return false,
     };
-    state.can_retry(job, dependencies).is_err_and(|it| !matches!(it, Rejection::Full { .. }))
+    state.retry_hazard(job).is_some()
+        || state.can_retry(job, dependencies).is_err_and(|it| !matches!(it, Rejection::Full { .. }))
 }
 
 /// The bytes that a change writes into each job.

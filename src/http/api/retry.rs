@@ -189,11 +189,11 @@ async fn check_job(
             None
         };
 
-        if state.has_completed_steps(job) {
-            return Ok(Some(refused_repeat(job)));
+        if let Some(hazard) = state.retry_hazard(job) {
+            return Ok(Some(refused_repeat(job, hazard)));
         }
-        let failure = discarded.and_then(|discarded| state.handled_failure(job, discarded));
-        Ok(failure.map(|failure| refused_retry(job, &failure)))
+        let outcome = discarded.and_then(|discarded| state.handled_outcome(job, discarded));
+        Ok(outcome.map(|outcome| refused_retry(job, &outcome)))
     };
     let ValueAtRevision { value, rev } =
         call.server.handle.read(Consistency::Linearizable, call.hold, check).await?;

@@ -31,13 +31,16 @@ impl State {
         Ok(CommandReply::OnJobs { once: CallEffect::First, count, next, stopped })
     }
 
-    /// Returns the id of the job with this number, if the job still has one of the required states.
+    /// Returns the id of the job with this number, if it still has one of the required states and the action is safe.
     fn job_to_act_on(&self, on: &BulkCommand, number: JobNumber) -> Option<JobId> {
         let job = self.jobs.get(number)?;
         let state = self.state_now(job);
         let is_valid = can_apply(&on.action, state, self.version)
             && (on.states.is_empty() || on.states.contains(&state));
-        is_valid.then(|| job.id.clone())
+        let is_retry =
+            matches!(on.action, BulkAction::Retry | BulkAction::RetryIgnoringDependencies);
+        let is_unsafe = is_retry && self.is_unsafe_in_bulk(job);
+        (is_valid && !is_unsafe).then(|| job.id.clone())
     }
 
     fn act_on(

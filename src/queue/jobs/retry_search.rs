@@ -40,6 +40,7 @@ impl State {
             if self.gone_dependency(job).is_some()
                 || job.has_unsaved_outcomes()
                 || self.family_refusal(job).is_some()
+                || self.is_unsafe_in_bulk(job)
                 || room.check_size(0, job.size()).is_err()
             {
                 skipped_dependencies += job.depends_on().len().max(1);

@@ -18,7 +18,7 @@ pub const SET_RESULT_BYTES_MAX: u64 = 256 << 20;
 pub const CHILD_ERROR_BYTES: usize = 256;
 /// The type of a batch: a job that only waits for one set.
 pub const BATCH_TYPE: &str = "quorate.batch";
-/// The tag with the id of a child's parent. No rule reads it.
+/// The tag with the id of a child's parent. It outlasts the child's set.
 pub const PARENT_TAG: &str = "quorate.parent";
 /// A set records up to this many queues of its descendants. With more, no restricted token can cancel it.
 pub(crate) const SET_QUEUES_MAX: usize = 64;

@@ -1,8 +1,8 @@
-//! Finds what a retry could undo: the steps that a job began after a failure, which may have compensated it.
+//! Finds what a retry could undo: the steps that a job began after an outcome, which may have been a compensation.
 
 use crate::{
-    JobId, JobState, RequestId, State, StepName, WaitStatus, model::job::AttemptFlags,
-    state::FoundJobOrTombstone,
+    Job, JobId, JobState, PARENT_TAG, RequestId, State, StepName, Version,
+    model::job::AttemptFlags, state::FoundJobOrTombstone,
 };
 
 /// The outcomes that a retry discards.
@@ -14,18 +14,27 @@ pub enum Discarded<'names> {
     From(u64),
 }
 
-/// A failure that the job may have acted on.
+/// An outcome that may have chosen the job's path.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HandledFailure {
-    /// The failed step or child set, or the wait that timed out.
+pub struct HandledOutcome {
+    /// The step, wait or child set.
     pub name: StepName,
     /// The steps and child sets that followed it, oldest first. Never empty.
     pub later_steps: Vec<StepName>,
 }
 
+/// Why only a forced retry may run a finished job again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RetryHazard {
+    /// The job has completed after it saved steps or checkpoints. Its values are gone, so a retry repeats all of them.
+    CompletedSteps,
+    /// The job is an unsuccessful child whose parent has gone on without it, perhaps after a compensation.
+    AbandonedChild,
+}
+
 impl State {
-    /// The first failure that a retry would discard, if the job has begun steps since. A plain retry discards no such failure.
-    pub fn handled_failure(&self, id: &JobId, discarded: Discarded<'_>) -> Option<HandledFailure> {
+    /// The first outcome that a retry would discard, if the job has begun steps since. A plain retry discards no such outcome.
+    pub fn handled_outcome(&self, id: &JobId, discarded: Discarded<'_>) -> Option<HandledOutcome> {
         let FoundJobOrTombstone::Job(job) = self.find(id)? else { return None };
         let saved = job.saved()?;
         let errors = &saved.workflow().errors;
@@ -35,18 +44,14 @@ impl State {
             error.outlasts_retry(job.last_token())
                 || error.attempt == 0 && job.has_unsaved_outcomes()
         });
-        let failed_waits = saved.waits.iter().filter(|wait| {
-            let is_late = wait.status(self.promised_clock()) == WaitStatus::TimedOut;
-            let has_failed = match self.set_named(job.number, &wait.name) {
-                Some((_, set)) if set.is_reopened_after(job.last_token()) => false,
-                Some((_, set)) => is_late || set.counts.unsuccessful() > 0,
-                None => is_late && !wait.is_sleep,
-            };
-            wait.is_read && has_failed
+        let ended_waits = saved.waits.iter().filter(|wait| {
+            let set = self.set_named(job.number, &wait.name);
+            let is_reopened = set.is_some_and(|(_, set)| set.is_reopened_after(job.last_token()));
+            wait.is_read && !wait.is_sleep && !is_reopened
         });
-        let (failed_at, name) = failed_steps
-            .map(|error| (error.sequence, &error.name))
-            .chain(failed_waits.map(|wait| (wait.sequence, &wait.name)))
+        let (saved_at, name) = (saved.steps.iter().map(|step| (step.sequence, &step.name)))
+            .chain(failed_steps.map(|error| (error.sequence, &error.name)))
+            .chain(ended_waits.map(|wait| (wait.sequence, &wait.name)))
             .filter(|(sequence, name)| match discarded {
                 Discarded::Only(names) => names.contains(name),
                 Discarded::From(first) => *sequence >= first,
@@ -58,19 +63,35 @@ impl State {
         let mut later: Vec<_> = (saved.steps.iter().map(|step| (step.sequence, &step.name)))
             .chain(errors.iter().map(|error| (error.sequence, &error.name)))
             .chain(sets.map(|wait| (wait.sequence, &wait.name)))
-            .filter(|(sequence, _)| *sequence > failed_at)
+            .filter(|(sequence, _)| *sequence > saved_at)
             .collect();
         later.sort_unstable();
 
         let later_steps: Vec<_> = later.into_iter().map(|(_, name)| name.clone()).collect();
-        (!later_steps.is_empty()).then(|| HandledFailure { name: name.clone(), later_steps })
+        (!later_steps.is_empty()).then(|| HandledOutcome { name: name.clone(), later_steps })
     }
 
-    /// Whether a job has completed after it saved steps or checkpoints. Its values are gone, so a retry repeats all of them.
-    pub fn has_completed_steps(&self, id: &JobId) -> bool {
-        let Some(FoundJobOrTombstone::Job(job)) = self.find(id) else { return false };
-        job.state() == JobState::Completed
-            && job.attempts.iter().any(|attempt| attempt.has(AttemptFlags::ADVANCED))
+    /// Why a retry of this job requires force, whatever it discards.
+    pub fn retry_hazard(&self, id: &JobId) -> Option<RetryHazard> {
+        let FoundJobOrTombstone::Job(job) = self.find(id)? else { return None };
+        self.hazard_of(&job)
+    }
+
+    /// Whether a bulk retry leaves this job alone. It can't be forced.
+    pub(crate) fn is_unsafe_in_bulk(&self, job: &Job) -> bool {
+        self.version >= Version::TENTH && self.hazard_of(job).is_some()
+    }
+
+    fn hazard_of(&self, job: &Job) -> Option<RetryHazard> {
+        let state = self.state_now(job);
+        if state == JobState::Completed {
+            let has_saved = job.attempts.iter().any(|attempt| attempt.has(AttemptFlags::ADVANCED));
+            return has_saved.then_some(RetryHazard::CompletedSteps);
+        }
+
+        let was_child = job.tags().is_some_and(|tags| tags.get(PARENT_TAG).is_some());
+        let is_abandoned = was_child && self.set_of_child(job.number).is_none();
+        (is_abandoned && state.is_terminal()).then_some(RetryHazard::AbandonedChild)
     }
 
     /// Whether an operation with this id was applied, so that a repeat would only get its reply.

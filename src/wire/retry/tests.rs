@@ -49,7 +49,7 @@ fn each_bad_field_is_named() {
         (r#"{"queue":"q","only":["a"]}"#, "only"),
         (r#"{"work_id":"j","only":[]}"#, "only"),
         (r#"{"work_id":"j","only":["a"],"from":"a"}"#, "only"),
-        (r#"{"work_id":"j","force":true}"#, "force"),
+        (r#"{"queue":"q","force":true}"#, "force"),
         (r#"{"work_id":"j","fresh":true,"force":"yes"}"#, "force"),
     ] {
         let error = RetryRequest::parse(body.as_bytes()).unwrap_err();

@@ -28,6 +28,11 @@ impl Model {
                 self.encounter("found, and another since");
                 continue;
             }
+            let is_retry =
+                matches!(on.action, BulkAction::Retry | BulkAction::RetryIgnoringDependencies);
+            if is_retry && self.could_undo_compensation(job) {
+                continue;
+            }
             let done = match &on.action {
                 BulkAction::Retry => self.retry_job(&id, Dependencies::Await),
                 BulkAction::RetryIgnoringDependencies => self.retry_job(&id, Dependencies::Ignore),

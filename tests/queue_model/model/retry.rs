@@ -74,6 +74,18 @@ impl Model {
         Ok(CommandReply::Retried { once: CallEffect::First, jobs })
     }
 
+    /// Whether a bulk retry skips the job: a completed one that had saved, or an unsuccessful child that has lost its set.
+    pub(super) fn could_undo_compensation(&self, job: &Job) -> bool {
+        if job.state_seen() == JobState::Completed {
+            let has_saved = job.attempts.iter().any(|attempt| attempt.new_values > 0);
+            return has_saved && self.follows_10(Rule::BulkRetriesSkipCompletedSteps);
+        }
+        job.state_seen().is_terminal()
+            && job.new.tags.contains_key("quorate.parent")
+            && self.set_above(job).is_none()
+            && self.follows_10(Rule::BulkRetriesSkipAbandonedChildren)
+    }
+
     /// What a bulk retry would put back now.
     pub(crate) fn retriable(&self, retry: &RetryJobs) -> Vec<JobId> {
         let mut chosen: Vec<JobId> = Vec::new();
@@ -93,6 +105,9 @@ impl Model {
                 continue;
             }
             if self.family_refusal(job).is_some() && !self.ignores(Rule::BulkRetriesSkipChildren) {
+                continue;
+            }
+            if self.could_undo_compensation(job) {
                 continue;
             }
             if self.follows(Rule::BulkRetriesSkip) && self.gone_dependency(job).is_some() {

@@ -1,8 +1,8 @@
-//! Explains why a workflow must not go on, or a retry must not discard a failure.
+//! Explains why a workflow must not go on, or a retry could undo a compensation.
 
 use crate::{
     node::RemedyCommand,
-    queue::{HandledFailure, JobId, PathObstacle, StepName, Stop},
+    queue::{HandledOutcome, JobId, PathObstacle, RetryHazard, StepName, Stop},
     wire::{ApiError, Code, StopSummary},
 };
 
@@ -46,25 +46,32 @@ pub(crate) fn stop_reason(job: &JobId, missed: &StepName, call: Option<&StepName
     )
 }
 
-/// The error for a retry without `force` that would discard this failure.
-pub(crate) fn refused_retry(job: &JobId, failure: &HandledFailure) -> ApiError {
-    let names: Vec<_> = failure.later_steps.iter().map(StepName::as_str).collect();
+/// The error for a retry without `force` that would discard this outcome.
+pub(crate) fn refused_retry(job: &JobId, outcome: &HandledOutcome) -> ApiError {
+    let names: Vec<_> = outcome.later_steps.iter().map(StepName::as_str).collect();
     let more = (names.len() > NAMED_MAX).then_some("…");
     let listed: Vec<_> = names.iter().copied().take(NAMED_MAX).chain(more).collect();
     let error = format!(
-        "Job {job} went on after {} had failed or timed out, and began: {}. If that was a refund or another compensation, this retry \
-         would do the work anyway, so add a new job instead. Otherwise the retry requires `force`.",
-        failure.name,
+        "This retry discards the outcome of {}, after which job {job} began: {}. If that was a refund or another compensation, the \
+         retry could do the work anyway, so add a new job instead. Otherwise the retry requires `force`.",
+        outcome.name,
         listed.join(", ")
     );
     ApiError::new(Code::WrongState, error).with("field", "force").with("later_steps", names)
 }
 
-/// The error for a retry without `force` of a job that has completed its steps.
-pub(crate) fn refused_repeat(job: &JobId) -> ApiError {
+/// The error for any retry without `force` of a job with this hazard.
+pub(crate) fn refused_repeat(job: &JobId, hazard: RetryHazard) -> ApiError {
+    let cause = match hazard {
+        RetryHazard::CompletedSteps => {
+            "has completed, and its saved steps are gone. A retry would repeat all of them"
+        }
+        RetryHazard::AbandonedChild => {
+            "is a child whose parent has gone on without it. A retry would do its work"
+        }
+    };
     let error = format!(
-        "Job {job} has completed, and its saved steps are gone. A retry would repeat all of them, even after a refund, so add a new \
-         job instead. Otherwise the retry requires `fresh` and `force`."
+        "Job {job} {cause}, even after a refund, so add a new job instead. Otherwise the retry requires `force`."
     );
     ApiError::new(Code::WrongState, error).with("field", "force")
 }

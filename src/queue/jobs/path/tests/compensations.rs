@@ -1,11 +1,11 @@
-//! The failures that a retry would discard although the job has acted on them.
+//! The retries that could undo a compensation.
 
 use super::*;
 
-/// The failure and the later steps, as `failure: step step`.
+/// The outcome and the later steps, as `outcome: step step`.
 fn handled(bench: &Fixture, discarded: Discarded<'_>) -> Option<String> {
-    let HandledFailure { name, later_steps } =
-        bench.state.handled_failure(&id_of("a"), discarded)?;
+    let HandledOutcome { name, later_steps } =
+        bench.state.handled_outcome(&id_of("a"), discarded)?;
     let later_steps: Vec<_> = later_steps.iter().map(StepName::as_str).collect();
     Some(format!("{name}: {}", later_steps.join(" ")))
 }
@@ -35,12 +35,19 @@ fn an_error_is_handled_if_the_job_has_begun_anything_since() {
         before.into_iter().chain(after).collect()
     });
     let expected = Some("ship: log mails refund".to_owned());
-    for from in [None, Some("charge"), Some("ship")] {
-        assert_eq!(handled_from(&bench, from), expected, "{from:?}");
-    }
+    assert_eq!(handled_from(&bench, Some("ship")), expected);
     assert_eq!(handled(&bench, Discarded::Only(&[name("ship")])), expected);
-    assert_eq!(handled_from(&bench, Some("log")), None, "this retry keeps the error");
+    assert_eq!(handled_from(&bench, Some("refund")), None, "this retry keeps the error");
     assert_eq!(handled(&bench, Discarded::Only(&[name("other")])), None);
+}
+
+#[test]
+fn a_value_is_handled_too_because_it_may_be_a_decision() {
+    let bench = failed_after(|grant| vec![outcome(grant, "check"), outcome(grant, "refund")]);
+    for from in [None, Some("check")] {
+        assert_eq!(handled_from(&bench, from).as_deref(), Some("check: refund"), "{from:?}");
+    }
+    assert_eq!(handled_from(&bench, Some("refund")), None);
 }
 
 #[test]
@@ -59,7 +66,7 @@ fn an_error_isnt_handled_if_no_step_follows_or_a_plain_retry_forgets_it() {
 }
 
 #[test]
-fn a_timeout_is_a_failure_but_a_sleep_isnt() {
+fn a_timeout_is_an_outcome_but_a_sleep_isnt() {
     let bench = failed_after(|grant| {
         let waits = [sleep(grant, "nap", 0), receive(grant, "approval", &["t"], 0)];
         waits.into_iter().map(Command::from).chain([outcome(grant, "refund")]).collect()
