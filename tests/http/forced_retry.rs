@@ -64,7 +64,7 @@ async fn assert_skipped_in_bulk(site: &TestNode, queue: &str, state: &str) {
     assert_eq!(json!([by_queue["count"], by_queue["skipped"]]), json!([0, 1]), "{by_queue}");
 
     for dry_run in [true, false] {
-        let filter = json!({"queue": queue, "states": [state]});
+        let filter = json!({"queue": queue, "state": [state]});
         let body = json!({"do": "retry", "where": filter, "dry_run": dry_run});
         let by_filter = site.call("/work/bulk", body).await;
         assert_eq!(json!([by_filter["count"], by_filter["skipped"]]), json!([0, 1]), "{by_filter}");
@@ -224,7 +224,7 @@ async fn a_child_whose_parent_has_refunded_and_completed_runs_only_with_force() 
         site.settle(verb, &work, body).await;
     }
     let failed = site.get("/work/list?queue=parcels").await.json();
-    let child = failed["jobs"][0]["work_id"].as_str().unwrap();
+    let child = failed["items"][0]["work_id"].as_str().unwrap();
 
     assert_eq!(retry(&site, child, &[]).await.failed(409, "wrong_state")["field"], "force");
     assert_skipped_in_bulk(&site, "parcels", "failed").await;

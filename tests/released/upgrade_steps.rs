@@ -39,6 +39,10 @@ const FOLLOW_UPS: &[(&str, &[&str])] = &[
         r#"POST /work/retry {"work_id":"saga","only":["ship"]}"#,
         &[r#"POST /work/retry {"work_id":"saga","only":["ship"],"force":true}"#],
     ),
+    (
+        r#"POST /work/retry {"work_id":"halfway","from":"charge"}"#,
+        &[r#"POST /work/retry {"work_id":"halfway","from":"charge","force":true}"#],
+    ),
     ("QUEUE_WORK_ID=flow QUEUE_TOKEN=$flow.work.token step broken -- sh -c 'exit 3'", RECLAIM_FLOW),
     ("QUEUE_WORK_ID=flow QUEUE_TOKEN=$flow.work.token sleep packing 0s", RECLAIM_FLOW),
 ];
