@@ -15,8 +15,8 @@ from collections.abc import Callable
 
 from ._clock import monotonic
 
-#: How long a value may be pending, s.
-DELAY = 0.02
+#: How long a value may be pending, s. A busy event loop needs several passes of some 20 ms to reach the next request.
+DELAY = 0.1
 
 
 class SaveTimer:
