@@ -19,7 +19,10 @@ _CHANGED_MAX = 100
 
 
 class Path:
-    """Asks before a run's new steps and waits, and before its end. Its methods raise `Suspended` if the job stops."""
+    """Asks before a run's new steps and waits, and before its end. Its methods raise `Suspended` if the job stops.
+
+    A `request` has the members of a JSON object that name the call, each followed by a comma.
+    """
 
     def __init__(
         self, job: HeldJob, calls: FencedCalls, saves: Saves, history: History, scheduler: Scheduler, changed: tuple[str, ...]
@@ -31,7 +34,9 @@ class Path:
 
     async def may_start(self, step: Call, max_attempts: int | None) -> bool:
         """Return whether a step that has its turn must run now. Otherwise it asks again in its next turn."""
-        request = {"step": step.name} | ({"max_attempts": max_attempts} if max_attempts else {})
+        request = b'"step":%b,' % encoded(step.name)
+        if max_attempts:
+            request += b'"max_attempts":%d,' % max_attempts
         progress = self._history.progress
         if _is_allowed(await self._ask(request)):
             return True
@@ -41,7 +46,7 @@ class Path:
 
     async def before_wait(self, wait: Call) -> None:
         """Return once a new wait or child set is allowed or dropped."""
-        request = {"wait": wait.name}
+        request = b'"wait":%b,' % encoded(wait.name)
         while not (self._is_caught_up or self._scheduler.is_dropped(wait)):
             progress = self._history.progress
             if _is_allowed(await self._ask(request)):
@@ -51,12 +56,12 @@ class Path:
 
     async def before_end(self) -> None:
         """Return once the run may complete or restart. No call is open any more."""
-        if not (self._is_caught_up or _is_allowed(await self._ask({}))):
-            while not await self._stop({}):
+        if not (self._is_caught_up or _is_allowed(await self._ask(b""))):
+            while not await self._stop(b""):
                 pass
         await self._saves.save_pending()
 
-    async def _ask(self, request: dict[str, Any]) -> dict[str, Any]:
+    async def _ask(self, request: bytes) -> dict[str, Any]:
         """Ask whether a call is allowed, and keep the job."""
         if not self._is_caught_up:
             # Parallel steps wait for the first response, which usually spares them the list of all calls.
@@ -77,7 +82,7 @@ class Path:
         await self._calls.until(lambda: has_moved() or is_quiet())
         return not await self._calls.until(has_moved, monotonic() + _BRANCH_TIMEOUT)
 
-    async def _stop(self, request: dict[str, Any], step: Call | None = None) -> bool:
+    async def _stop(self, request: bytes, step: Call | None = None) -> bool:
         """Ask for the last time. Returns `True` if the call is allowed after all, and `False` if the job can't stop yet."""
         await self._calls.until(lambda: not self._scheduler.has_running_step())
         async with self._saves.lock:
@@ -92,13 +97,14 @@ class Path:
             await self._job._pause(SHORTAGE_DELAY)
         return False
 
-    async def _send(self, request: dict[str, Any], *, keep_lease: bool) -> dict[str, Any]:
+    async def _send(self, request: bytes, *, keep_lease: bool) -> dict[str, Any]:
         if self._is_caught_up:
-            report: dict[str, Any] = {"caught_up": True}
+            report = b'"caught_up":true'
         else:
-            report = {"called": [(it.kind, it.name) for it in list(self._history.calls)], "changed": self._changed}
+            called = [(it.kind, it.name) for it in list(self._history.calls)]
+            report = encoded({"called": called, "changed": self._changed})[1:-1]
 
-        response = await self._saves.proceed(encoded(request | report)[1:-1], keep_lease=keep_lease)
+        response = await self._saves.proceed(request + report, keep_lease=keep_lease)
         self._is_caught_up |= response["caught_up"]
         return response
 

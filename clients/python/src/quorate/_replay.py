@@ -7,6 +7,7 @@ import heapq
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from contextvars import Context, copy_context
+from operator import attrgetter, methodcaller
 from typing import Any
 
 from ._context import _current
@@ -14,6 +15,8 @@ from .errors import StepFailed, Suspended, WaitTimedOut
 
 #: How many iterations of the event loop a function gets to react to an outcome. Each nested `gather` takes two.
 YIELDS = 32
+#: Each step scans the callbacks of all jobs. With these, the scan runs no Python code.
+_context_of_callback, _job_of_context = attrgetter("_context"), methodcaller("get", _current)
 
 
 class Call:
@@ -215,7 +218,7 @@ class Sequencer:
         if self._loop.get_task_factory() is None:
             try:
                 ready = self._loop._ready  # type: ignore[attr-defined]
-                return bool(ready) and any(it._context.get(_current) is self._job for it in ready.copy())
+                return bool(ready) and self._job in map(_job_of_context, map(_context_of_callback, ready.copy()))
             except AttributeError:
                 pass
         return True

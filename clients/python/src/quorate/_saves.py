@@ -124,7 +124,8 @@ class Saves:
 
     async def _send_pending(self, send: Callable[[bytes], Awaitable[_Response]]) -> _Response:
         """Return the response, or `None` in a shortage and if another sender was first."""
-        await self._calls.until(lambda: self._pending_lock.acquire(blocking=False))
+        if not self._pending_lock.acquire(blocking=False):
+            await self._calls.until(lambda: self._pending_lock.acquire(blocking=False))
         try:
             if not self._pending or self._timer is None:
                 return None
