@@ -82,9 +82,11 @@ type attempt struct {
 	cleanUp   func()
 	// isReleasing is set during a call that may release the job, because a heartbeat may report that first.
 	isReleasing, hasReturned atomic.Bool
-	workflow                 *run
-	output                   *output
-	logger                   func() *slog.Logger
+	// isRevoked means that a server has called the job cancelled or lost. A lease that ran out only here may still be valid.
+	isRevoked atomic.Bool
+	workflow  *run
+	output    *output
+	logger    func() *slog.Logger
 }
 
 type attemptKey struct{}
@@ -125,6 +127,9 @@ func (a *attempt) onLost(cause error) {
 		a.log().Warn("the job's timeout was reached, but its handler is still running")
 	} else if a.held.Err() == nil && !a.hasReturned.Load() {
 		a.log().Warn("stopping the handler", "reason", cause)
+	}
+	if cause == ErrCancelled || cause == ErrLeaseLost {
+		a.isRevoked.Store(true)
 	}
 	if cause == errLeaseExpired {
 		cause = ErrLeaseLost

@@ -139,21 +139,28 @@ func (s *JobStatus) Finished() bool {
 }
 
 // Get returns the status of a job.
-func (c *Client) Get(ctx context.Context, id string) (*JobStatus, error) { return c.get(ctx, id, 0) }
+func (c *Client) Get(ctx context.Context, id string) (*JobStatus, error) {
+	job, err := c.get(ctx, id, 0)
+	if err != nil {
+		return nil, err
+	}
+	return &job.JobStatus, nil
+}
 
-func (c *Client) get(ctx context.Context, id string, wait time.Duration) (*JobStatus, error) {
+func (c *Client) get(ctx context.Context, id string, wait time.Duration) (*jobDetails, error) {
 	if !idPattern.MatchString(id) {
 		return nil, fmt.Errorf("quorate: %q isn't a job's id", id)
 	}
 	path := fmt.Sprintf("/work/get/%s?wait_ms=%d", url.PathEscape(id), wait.Milliseconds())
-	var status JobStatus
+	var status jobDetails
 	if err := c.call(ctx, request{method: http.MethodGet, path: path, wait: wait}, &status); err != nil {
 		return nil, err
 	}
 	return &status, nil
 }
 
-// Cancel cancels a job and its children. A running handler's context ends with [ErrCancelled].
+// Cancel cancels a job and its children. A running handler's context ends with [ErrCancelled]. The job's group, dependents
+// and parent wait until that handler has returned.
 func (c *Client) Cancel(ctx context.Context, id string) error {
 	return c.call(ctx, post("/work/cancel", fields{"work_id": id}), nil)
 }

@@ -40,6 +40,8 @@ type lease struct {
 	deadline time.Time
 	expiry   *time.Timer
 	lose     func(cause error)
+	// isCancelled means that the job is cancelled. Its lease holds back the jobs behind it until the handler has stopped.
+	isCancelled bool
 }
 
 // interval is the time between renewals. Two of three may fail.
@@ -82,6 +84,21 @@ func (t *leaseTable) end(token int64, cause error) {
 		if cause != nil {
 			l.lose(cause)
 		}
+	}
+}
+
+// cancel tells an attempt that its job is cancelled, and keeps renewing its lease until drop.
+func (t *leaseTable) cancel(token int64) {
+	t.mu.Lock()
+	l := t.leases[token]
+	isNews := l != nil && !l.isCancelled
+	if isNews {
+		l.isCancelled = true
+		l.expiry.Stop()
+	}
+	t.mu.Unlock()
+	if isNews {
+		l.lose(ErrCancelled)
 	}
 }
 
@@ -172,12 +189,13 @@ func (t *leaseTable) listen(ctx context.Context) {
 }
 
 // longLeases returns the leases for a waiting heartbeat. A short job would probably end first, and the poll with it.
+// A cancelled job would end the poll at once.
 func (t *leaseTable) longLeases() []*lease {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	leases := []*lease{}
 	for _, l := range t.leases {
-		if time.Since(l.heldAt) > listenPause && len(leases) < batchItemsMax {
+		if !l.isCancelled && time.Since(l.heldAt) > listenPause && len(leases) < batchItemsMax {
 			leases = append(leases, l)
 		}
 	}
@@ -209,7 +227,7 @@ func (t *leaseTable) beat(ctx context.Context, leases func() []*lease, wait time
 		case "extended":
 			t.extend(item.Token, askedAt.Add(fromMillis(item.Left)))
 		case "cancel_requested":
-			t.end(item.Token, ErrCancelled)
+			t.cancel(item.Token)
 		case "lost":
 			t.end(item.Token, ErrLeaseLost)
 		}
@@ -220,7 +238,7 @@ func (t *leaseTable) beat(ctx context.Context, leases func() []*lease, wait time
 func (t *leaseTable) extend(token int64, until time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if l := t.leases[token]; l != nil && until.After(l.endsAt) {
+	if l := t.leases[token]; l != nil && !l.isCancelled && until.After(l.endsAt) {
 		l.endsAt = until
 		l.expiry.Reset(l.timeLeft())
 	}

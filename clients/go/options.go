@@ -63,7 +63,7 @@ func RunAt(t time.Time) Option {
 	return func(s *jobSpec) { s.Delay, s.RunAt = 0, max(t.UnixMilli(), 0) }
 }
 
-// MaxAttempts sets the job's number of attempts, from 1 to 1,000. Default: that of its queue, or else 3.
+// MaxAttempts sets the job's number of attempts, from 1 to 1,000. Default: that of its queue, or else 25.
 func MaxAttempts(n int) Option { return func(s *jobSpec) { s.MaxAttempts = &n } }
 
 // Backoff sets the delay after the first failed attempt, which then doubles up to limit. Default: 1 second and 5 minutes.

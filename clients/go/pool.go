@@ -121,11 +121,16 @@ func (p *pool) claimJobs() error {
 		claim["max"], claim["request_id"], claim["wait_ms"] = free, newID(), longPoll.Milliseconds()
 		grants, err := p.claim(claim, turn > 0)
 		for _, g := range grants {
-			if !g.Lost {
-				free--
-				p.attempts.Add(1)
-				go newAttempt(p, g).run()
+			p.attempts.Add(1)
+			if g.Lost {
+				go func() {
+					defer p.attempts.Done()
+					p.confirmStop(&g.JobInfo)
+				}()
+				continue
 			}
+			free--
+			go newAttempt(p, g).run()
 		}
 		for range free {
 			<-p.slots

@@ -15,7 +15,7 @@ import (
 	"quorate.invalid/quorate/quoratetest"
 )
 
-var deployed = quorate.NewTask[any, any]("deployed", quorate.Backoff(time.Millisecond, time.Millisecond))
+var deployed = quorate.NewTask[any, any]("deployed", quorate.MaxAttempts(3), quorate.Backoff(time.Millisecond, time.Millisecond))
 
 // deploy runs a worker for one version of a workflow, until stop is called or the test ends.
 func deploy(t *testing.T, client *quorate.Client, flow func(context.Context) error, options ...quorate.HandleOption) (stop func()) {

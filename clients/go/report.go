@@ -23,8 +23,11 @@ type completion struct {
 
 // report sends the attempt's outcome: a release with the fields in unstarted, the error, or else the result.
 func (a *attempt) report(result any, err error, unstarted fields) {
+	isHeld := a.held.Err() == nil // A loss sets isRevoked first, so read that later.
 	switch verdict := verdictOf(err); {
-	case a.held.Err() != nil:
+	case a.isRevoked.Load():
+		a.pool.confirmStop(&a.job)
+	case !isHeld:
 	case unstarted != nil:
 		unstarted["unstarted"] = true
 		_ = a.settle("release", unstarted, nil)
@@ -37,6 +40,14 @@ func (a *attempt) report(result any, err error, unstarted fields) {
 	default:
 		a.fail(err, verdict)
 	}
+}
+
+// confirmStop tells the servers that nothing runs for a cancelled or lost job, so that the jobs behind it may start.
+// They respond with stale_token. If they can't be reached, the end of the lease has the same effect.
+func (p *pool) confirmStop(job *JobInfo) {
+	ctx, cancel := context.WithTimeout(p.calling, exitTimeout)
+	defer cancel()
+	_ = p.client.call(ctx, post("/work/release", fields{"work_id": job.ID, "token": job.Token}), nil)
 }
 
 func (a *attempt) complete(result json.RawMessage) {

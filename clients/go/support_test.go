@@ -37,6 +37,10 @@ func exampleClient() *quorate.Client { return quoratetest.Server(examples) }
 
 func TestMain(m *testing.M) {
 	slog.SetDefault(slog.New(slog.NewTextHandler(io.Discard, nil)))
+	if address := os.Getenv(crashingWorkerVariable); address != "" {
+		runCrashingWorker(address)
+		return
+	}
 	m.Run()
 	for _, cleanup := range slices.Backward(examples.cleanups) {
 		cleanup()
@@ -62,7 +66,8 @@ func setUp(t *testing.T) (context.Context, *quorate.Client) {
 func work[A, R any](
 	t *testing.T, client *quorate.Client, config quorate.WorkerConfig, handle func(context.Context, *quorate.Job[A]) (R, error),
 ) quorate.Task[A, R] {
-	task, worker := quorate.NewTask[A, R]("task", quorate.Backoff(time.Millisecond, time.Millisecond)), quorate.NewWorker(client, config)
+	task := quorate.NewTask[A, R]("task", quorate.MaxAttempts(3), quorate.Backoff(time.Millisecond, time.Millisecond))
+	worker := quorate.NewWorker(client, config)
 	task.Handle(worker, handle)
 	quoratetest.Work(t, worker)
 	return task

@@ -176,21 +176,12 @@ func atItem(err error, offset, total int) error {
 }
 
 // Result waits until the job has finished or the context ends. It returns a [*JobError] unless the job completes.
+// Meanwhile, it logs each failed attempt as a warning to [log/slog.Default].
 // If the cluster doesn't know the id, the outbox's relay gets five seconds to add it.
 func (a Added[R]) Result(ctx context.Context) (result R, err error) {
-	status, begun := &JobStatus{}, time.Now()
-	for pause := time.Duration(0); !status.Finished(); pause = backoffMin {
-		sleep(ctx, pause) // A server that is shutting down responds at once.
-		status, err = a.client.get(ctx, a.ID, longPoll)
-		for rejection(err).Code == "not_found" {
-			if time.Since(begun) > 5*time.Second || !sleep(ctx, 100*time.Millisecond) {
-				return result, fmt.Errorf("waiting for job %s, which an outbox may still hold, or have merged or rejected: %w", a.ID, err)
-			}
-			status, err = a.client.get(ctx, a.ID, longPoll)
-		}
-		if err != nil {
-			return result, fmt.Errorf("waiting for job %s: %w", a.ID, err)
-		}
+	status, err := a.client.awaitEnd(ctx, a.ID)
+	if err != nil {
+		return result, err
 	}
 	if status.State != "completed" {
 		return result, &JobError{status}
