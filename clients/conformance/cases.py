@@ -16,6 +16,8 @@ from rig import TIMEOUT, Message, Rig, address_of, expect, listener, serve
 CASES: list[Callable[[Rig], None]] = []
 #: The last of the duties that every worker has, and the last before those about steps.
 BASIC, PRODUCTION = 11, 17
+#: The parts of duties that have their own controls. See `reference.duty`.
+PARTS = {4: ["wait", "renew", "release"], 24: ["single"]}
 #: How late a worker on a busy machine may be, s.
 _TOLERANCE = 0.5
 
@@ -88,9 +90,25 @@ def _renew(rig: Rig) -> None:
     rig.ended("b")
 
 
+def _cancel_in_group(rig: Rig, job: str, *, lease_ms: int, cleanup: float) -> None:
+    """Cancel a job that is slow to stop. The next job of its group must start after that, and soon."""
+    rig.add(job, "sleep", {"seconds": 100, "cleanup": cleanup}, group=job, lease_ms=lease_ms)
+    rig.add(f"{job}-next", "echo", {"value": 1}, group=job)
+    rig.printed(f"start {job}")
+    rig.call("POST /work/cancel", work_id=job)
+    rig.printed(f"stop {job}")
+    rig.until(lambda: rig.times(f"start {job}-next"), f"the worker didn't release the cancelled job `{job}`", 10)
+    lines = [text for text, _ in rig.lines]
+    is_ordered = lines.index(f"stop {job}") < lines.index(f"start {job}-next")
+    expect(is_ordered, f"the next job of the group started while the cancelled job `{job}` still ran")
+    rig.ended(f"{job}-next")
+
+
 @_case
 def _stop(rig: Rig) -> None:
     """Stop a job that is lost or cancelled."""
+    requests = list[Message]()
+    rig.proxy.on_request = requests.append
     rig.add("a", "sleep", {"seconds": 100}, lease_ms=30_000)
     rig.add("b", "sleep", {"seconds": 100}, lease_ms=30_000)
     rig.start_worker()
@@ -100,6 +118,12 @@ def _stop(rig: Rig) -> None:
     rig.call("POST /work/fail", work_id="b", token=rig.get("b")["token"], retry=False)
     rig.printed("stop a", 15)
     rig.printed("stop b", 15)
+
+    _cancel_in_group(rig, "c", lease_ms=120_000, cleanup=1)  # Only a release ends this lease in time.
+    _cancel_in_group(rig, "d", lease_ms=3000, cleanup=4)  # Only heartbeats keep this lease for long enough.
+    reports = [json.loads(it.body) for it in requests if it.calls("complete") or it.calls("fail")]
+    reported = {item["work_id"] for it in reports for item in it.get("items", [it])} & set("abcd")
+    expect(not reported, f"the worker completed or failed the stopped jobs {sorted(reported)}")
 
 
 @_case
@@ -430,12 +454,15 @@ def _unsaved(rig: Rig) -> None:
 def _second_signal(rig: Rig) -> None:
     """Requeue running jobs on a second signal."""
     rig.add("a", "sleep", {"seconds": 100})
+    rig.add("b", "sleep", {"seconds": 100}, max_attempts=1)
     rig.start_worker()
     rig.printed("start a")
+    rig.printed("start b")
     rig.worker.terminate()
     time.sleep(1)
     rig.worker.terminate()
     rig.until(lambda: rig.worker.poll() is not None, "the worker didn't exit after the second SIGTERM", 15)
+    rig.ended("b", "failed")
     job = rig.call("POST /work/claim", node_id="suite", queues=["first"], wait_ms=3000)["work"]
     expect(job and job["attempt"] == 1, "the job wasn't requeued, or has used an attempt")
 

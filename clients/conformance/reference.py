@@ -22,9 +22,9 @@ running: dict[int, "Attempt"] = {}
 stopping = threading.Event()
 
 
-def duty(number: int) -> bool:
-    """Return whether this worker does a duty."""
-    return sys.argv[1:] != [str(number)]
+def duty(number: int, part: str = "") -> bool:
+    """Return whether this worker does a duty, or a part of it. `reference.py N:PART` omits only that part."""
+    return sys.argv[1:] not in ([str(number)], [f"{number}:{part}"])
 
 
 def say(*words: str) -> None:
@@ -70,7 +70,7 @@ def call(path: str, body: dict[str, Any] | None = None) -> Any:
 
 
 class EndedError(Exception):
-    """The job is lost or released, so there is nothing to report."""
+    """The job is lost, cancelled or released, so there is no outcome to report."""
 
 
 class StepError(Exception):
@@ -83,6 +83,7 @@ class Attempt:
     def __init__(self, job: Any) -> None:
         self.job, self.id, self.lost = job, job["work_id"], threading.Event()
         self.lease = {"work_id": self.id, "token": job["token"]}
+        self.is_cancelled = False
         self.ends_at = time.monotonic() + job["lease_expires_in_ms"] / 1000
         self.due_at = time.monotonic() + job["lease_ms"] / 3000
 
@@ -90,7 +91,14 @@ class Attempt:
         """Repeat a call until a server accepts or rejects it, or the job is lost."""
         while (response := call(verb, self.lease | fields)).get("retryable") and repeats and not self.lost.is_set():
             pass
+        self.is_cancelled |= response.get("code") == "stale_token" and response["details"].get("state") == "cancelled"
         return response
+
+    def confirm_stop(self) -> None:
+        """Release a cancelled job, so that the jobs behind it may start."""
+        deadline = time.monotonic() + 3
+        while call("release", self.lease).get("retryable") and time.monotonic() < deadline:
+            pass
 
     def run(self) -> None:
         """Run the job, and report its outcome."""
@@ -106,6 +114,8 @@ class Attempt:
             if duty(2):
                 self.post("fail", error=str(error).replace(TOKEN, "***") if TOKEN and duty(17) else str(error))
         finally:
+            if self.is_cancelled and duty(4, "release"):
+                self.confirm_stop()
             del running[self.job["token"]]
 
     def handle(self, payload: Any) -> Any:
@@ -122,6 +132,7 @@ class Attempt:
                 case "steps":
                     return Workflow(self).run(payload)
                 case "sleep" | "other" if self.lost.wait(payload["seconds"]):
+                    time.sleep(payload.get("cleanup", 0))
                     raise EndedError
                 case "sleep" | "other":
                     return None
@@ -201,14 +212,19 @@ def beat(attempts: list[Attempt], wait_ms: int = 0) -> None:
             if item["status"] == "extended":
                 attempt.ends_at = asked_at + item["lease_expires_in_ms"] / 1000
             elif duty(4):
+                attempt.is_cancelled |= item["status"] == "cancel_requested"
                 attempt.lost.set()
+                if not duty(4, "wait"):
+                    attempt.confirm_stop()
 
 
 def keep_leases() -> None:
     """Renew the leases that are due, and stop the jobs whose leases have run out."""
     while True:
         for attempt in list(running.values()):
-            if time.monotonic() > attempt.ends_at and duty(5):
+            if attempt.is_cancelled and not duty(4, "renew"):
+                continue
+            if time.monotonic() > attempt.ends_at and not attempt.is_cancelled and duty(5):
                 attempt.lost.set()
             elif time.monotonic() > attempt.due_at and duty(3):
                 attempt.due_at = time.monotonic() + attempt.job["lease_ms"] / 3000
@@ -223,11 +239,14 @@ def listen() -> None:
 
 
 def stop(*_: object) -> None:
-    """Stop claiming. At the second signal, also requeue the running jobs."""
+    """Stop claiming. At the second signal, also requeue the running jobs, or fail those with one attempt."""
     if stopping.is_set() and duty(24):
         for attempt in list(running.values()):
             attempt.lost.set()
-            attempt.post("release")
+            if attempt.job["max_attempts"] == 1 and duty(24, "single"):
+                attempt.post("fail", error="the worker was stopping")
+            else:
+                attempt.post("release")
     stopping.set()
 
 
@@ -248,7 +267,9 @@ def main() -> None:
             sys.exit(response["code"])
         if "code" not in response or not duty(6):
             request_id, queues = uuid.uuid4().hex, queues[::-1] if duty(15) else queues
-        if (job := response.get("work")) and not job.get("lost"):
+        if (job := response.get("work")) and job.get("lost"):
+            call("release", {"work_id": job["work_id"], "token": job["token"]})
+        elif job:
             attempt = Attempt(job)
             if stopping.is_set():
                 attempt.post("release", unstarted=True)

@@ -13,7 +13,7 @@ import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from cases import BASIC, CASES, PRODUCTION
+from cases import BASIC, CASES, PARTS, PRODUCTION
 from rig import DutyError, Rig
 
 _REFERENCE = [sys.executable, str(Path(__file__).resolve().parent / "reference.py")]
@@ -59,7 +59,9 @@ def _main() -> bool:
             parser.error(f"{program} isn't an executable program")
     binary = Path(str(shutil.which(options.queue))).resolve()
     runs = [(duty, command or _REFERENCE, False) for duty in options.duties]
-    runs += [(duty, [*_REFERENCE, str(duty)], True) for duty in options.duties if options.controls]
+    for duty in options.duties if options.controls else ():
+        omissions = [str(duty), *(f"{duty}:{part}" for part in PARTS.get(duty, []))]
+        runs += [(duty, [*_REFERENCE, it], True) for it in omissions]
     passed = 0
     with ThreadPoolExecutor(options.parallel) as pool:
         for is_expected, line in pool.map(lambda it: _check(binary, it[0], it[1], must_fail=it[2]), runs):

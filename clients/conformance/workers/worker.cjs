@@ -18,7 +18,10 @@ function task(name, work, options = {}) {
   app.task(name, running, { queue: "first", ...options });
 }
 
-const nap = ({ seconds }, job) => sleep(seconds * 1000, undefined, { signal: job.signal });
+const nap = ({ seconds, cleanup }, job) => sleep(seconds * 1000, undefined, { signal: job.signal }).catch(async (error) => {
+  if (cleanup) await sleep(cleanup * 1000);
+  throw error;
+});
 
 task("echo", ({ value }) => value);
 task("sleep", nap);

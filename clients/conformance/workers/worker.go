@@ -16,6 +16,7 @@ import (
 type args struct {
 	Value         any
 	Seconds       float64
+	Cleanup       float64
 	Message       string
 	Bytes         int
 	Fails, Undoes bool
@@ -37,6 +38,7 @@ func work(ctx context.Context, job *quorate.Job[args]) (any, error) {
 	select {
 	case <-time.After(time.Duration(job.Args.Seconds * float64(time.Second))):
 	case <-ctx.Done():
+		time.Sleep(time.Duration(job.Args.Cleanup * float64(time.Second)))
 	}
 	return nil, context.Cause(ctx)
 }

@@ -32,9 +32,14 @@ async def _echo(value: Any) -> Any:
         return value
 
 
-async def _sleep(seconds: float) -> None:
+async def _sleep(seconds: float, cleanup: float = 0) -> None:
     with _running():
-        await asyncio.sleep(seconds)
+        try:
+            await asyncio.sleep(seconds)
+        except asyncio.CancelledError:
+            if cleanup:
+                await asyncio.sleep(cleanup)
+            raise
 
 
 app.task(type="sleep", queue="first")(_sleep)
