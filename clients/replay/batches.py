@@ -10,10 +10,11 @@ from time import monotonic
 from cases import Case
 from children import run_children
 from processes import HOST, Client, Process, Server, listener
-from programs import for_shell
+from programs import ATTEMPTS, for_shell
 from proxy import MAX_AGE_MS, Proxy
 
-#: A held completion can block other completions. The worker is then interrupted after this long without a request, s.
+#: A held completion can block other completions, and a held job that was lost twice blocks others that were.
+#: The worker is then interrupted after this long without a request, s.
 _IDLE_TIMEOUT = 1.5
 #: Jobs count as stuck after this long without a request, or this long in total, s.
 _STUCK_TIMEOUT, _BATCH_TIMEOUT = 30, 300
@@ -51,6 +52,7 @@ async def run_batch(server: Server, client: Client, cases: list[Case]) -> None:
         closing(await asyncio.start_server(proxy.serve_step, sock=steps)),
     ):
         worker, deadline = start(), monotonic() + _BATCH_TIMEOUT
+        interruptions = 0
         watchers: list[asyncio.Task[None]] = []
         children = asyncio.create_task(run_children(server, env["CHILD_QUEUE"], cases))
         try:
@@ -62,11 +64,11 @@ async def run_batch(server: Server, client: Client, cases: list[Case]) -> None:
                 assert worker.child.poll() is None, f"the worker has exited: see {folder}/worker.log"
                 if children.done():
                     children.result()
-                is_idle = monotonic() > proxy.last_request + _IDLE_TIMEOUT and any(
-                    "complete" in it.requests for it in proxy.held
-                )
+                may_be_blocked = interruptions >= 2 or any("complete" in it.requests for it in proxy.held)
+                is_idle = may_be_blocked and monotonic() > proxy.last_request + _IDLE_TIMEOUT
                 if proxy.held and (is_idle or all(it.job or it in proxy.held for it in cases)):
                     await _interrupt(worker, proxy, cases)
+                    interruptions += 1
                     worker, proxy.last_request = start(), monotonic()
             # The proxy may still be recording the requests that ended the jobs.
             proxy.resume(is_alive=True)
@@ -86,6 +88,7 @@ async def _add(server: Server, queue: str, cases: list[Case]) -> None:
         assert "code" not in await server.call(f"PUT /queues/{queue}", max_age_ms=MAX_AGE_MS)
     for case in cases:
         backoff = {"initial_ms": case.random("backoff").choice([1, 30, 120]), "factor": 1}
+        limit = {} if case.fault == "age" else {"max_attempts": ATTEMPTS}
         added = await server.call(
             "POST /work/add",
             queue=queue,
@@ -93,6 +96,7 @@ async def _add(server: Server, queue: str, cases: list[Case]) -> None:
             payload=case.program,
             backoff=backoff,
             lease_ms=_BATCH_TIMEOUT * 1000,
+            **limit,
         )
         assert "code" not in added, added
 

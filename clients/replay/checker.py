@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 
 from cases import Case, Event, is_error
 from processes import Client
-from programs import ATTEMPTS, SETS, is_sequential, walk
+from programs import ATTEMPTS, DEFAULT_ATTEMPTS, SETS, is_sequential, walk
 
 
 @dataclass
@@ -141,8 +141,9 @@ def _shortage(case: Case, runs: list[_Run], history: list[Event]) -> Iterator[st
 
 def _steps(case: Case, runs: list[_Run]) -> Iterator[str]:
     """Each step runs until it has an outcome, and no longer. Each called step is saved before the job ends."""
+    default_limit = DEFAULT_ATTEMPTS if case.fault == "age" else ATTEMPTS
     for step in (it for it in walk(case.program) if it["op"] == "step"):
-        name, limit = step["name"], step["attempts"] or ATTEMPTS
+        name, limit = step["name"], step["attempts"] or default_limit
         # `counted` omits the executions that a crash or a shortage may have lost.
         executions, counted, is_saved, may_be_dropped = list[str](), list[str](), False, False
         for previous, run in zip([runs[0], *runs], runs, strict=False):

@@ -8,8 +8,10 @@ Node = dict[str, Any]
 TOPICS = ["a", "b"]
 #: The operators that add a child set. A node's name starts with its operator.
 SETS = ("call", "gather")
-#: The default attempt limit of jobs, and so of their steps.
+#: The attempt limit of jobs, and so the default of their steps. It is low, so that steps reach it.
 ATTEMPTS = 3
+#: The server's default. A queue's maximum age applies only to jobs without their own limit.
+DEFAULT_ATTEMPTS = 25
 
 
 def node(op: str, *children: Node, **fields: Any) -> Node:
