@@ -101,6 +101,11 @@ pub enum AttemptOutcome {
 }
 
 impl Attempt {
+    /// Whether its lease expired or its worker died.
+    pub fn is_lost(&self) -> bool {
+        matches!(self.end, Some(AttemptOutcome::Expired | AttemptOutcome::WorkerDown))
+    }
+
     /// Whether it ended in a shortage of disk or memory. Since log version 7, the server then forgets its worker and all
     /// earlier attempts.
     pub fn is_shortened(&self) -> bool {

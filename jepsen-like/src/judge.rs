@@ -3,7 +3,9 @@
 use std::{collections::BTreeSet, io::BufRead, sync::Mutex, thread};
 
 use crate::{
-    checker::{self, Checker, CheckerResult, DependencyChecker, FencingChecker, Verdict},
+    checker::{
+        self, Checker, CheckerResult, DependencyChecker, FencingChecker, LeaseHistory, Verdict,
+    },
     downstream::StoreWrite,
     final_read::{FinalEndRecord, FinalJobRecord, FinalRead},
     history::{Event, EventKind, EventPairer, HistoryError, HistoryLine, PairedEvent, read_lines},
@@ -30,6 +32,7 @@ pub struct HistoryChecker {
     watched: RecordCheckers,
     downstream: FencingChecker,
     in_turn: DependencyChecker,
+    leases: LeaseHistory,
     writes: u64,
     infos: u64,
     unexpected: u64,
@@ -86,6 +89,7 @@ impl HistoryChecker {
             watched: RecordCheckers::default(),
             downstream: FencingChecker::default(),
             in_turn: DependencyChecker::default(),
+            leases: LeaseHistory::default(),
             writes: 0,
             infos: 0,
             unexpected: 0,
@@ -132,6 +136,7 @@ impl HistoryChecker {
                 self.writes += u64::from(!invoke.f.is_read());
                 self.downstream.on_invoke(invoke);
                 self.in_turn.on_invoke(invoke);
+                self.leases.on_invoke(invoke);
             }
             PairedEvent::Completed(operation) => {
                 let completion = &operation.completion;
@@ -142,6 +147,7 @@ impl HistoryChecker {
                 self.watched.on_completion(operation);
                 self.downstream.on_completion(operation);
                 self.in_turn.on_completion(operation);
+                self.leases.on_completion(operation);
             }
         }
         Ok(step)
@@ -164,7 +170,17 @@ impl HistoryChecker {
         {
             self.in_turn.be_lenient();
         }
+        if let Record::Sample(sample) = &record
+            && let Some(version) = sample.log_version
+        {
+            self.on_log_version(version, sample.t);
+        }
         self.watched.on_record(record);
+    }
+
+    /// Notes that a node has shown this log version in force at this time, ns. S35 and S36 are checked from version 10 on.
+    pub fn on_log_version(&mut self, version: u64, t: u64) {
+        self.leases.on_log_version(version, t);
     }
 
     /// Whether a promise is already broken.
@@ -203,6 +219,7 @@ impl HistoryChecker {
             .into_iter()
             .chain(self.downstream.finish())
             .chain(self.in_turn.finish())
+            .chain(self.leases.finish(&self.read))
             .map(|finding| finding.doubted(doubt.as_deref()))
             .chain(self.watched.finish())
             .collect();

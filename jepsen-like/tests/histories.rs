@@ -17,7 +17,7 @@ use jepsen_like::{
 };
 use serde_json::json;
 
-const PROMISES: [(Promise, &str); 27] = [
+const PROMISES: [(Promise, &str); 29] = [
     (Promise::S1, "s1"),
     (Promise::S2, "s2"),
     (Promise::S3, "s3"),
@@ -42,6 +42,8 @@ const PROMISES: [(Promise, &str); 27] = [
     (Promise::S28, "s28"),
     (Promise::S31, "s31"),
     (Promise::S32, "s32"),
+    (Promise::S35, "s35"),
+    (Promise::S36, "s36"),
     (Promise::U1, "u1"),
     (Promise::U2, "u2"),
     (Promise::U3, "u3"),

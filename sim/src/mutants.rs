@@ -14,7 +14,7 @@ use crate::{HARNESS_ERROR, VALID, VIOLATED, say, seeds::has_panicked};
 const IS_PLANTED: bool = false;
 
 /// What is planted.
-const MUTANTS: [(&str, &str); 32] = [
+const MUTANTS: [(&str, &str); 34] = [
     ("M2", "the log is not synced"),
     ("M3", "a vote is not written"),
     ("M4", "a read asks nobody whether it is the present"),
@@ -47,6 +47,8 @@ const MUTANTS: [(&str, &str); 32] = [
     ("M48", "a server with a voter's name replaces it from another address"),
     ("M49", "a server joins by itself while replicas differ"),
     ("M51", "an election doesn't wait for a slow voter"),
+    ("M52", "a job that is lost again doesn't back off"),
+    ("M53", "a cancelled run holds nothing back"),
 ];
 
 /// The bugs that only a scripted fault exposes, and their scenarios.

@@ -165,6 +165,13 @@ impl Recorder {
         inner.judge.on_final_end(end);
     }
 
+    /// Notes that a host follows this log version now.
+    pub fn log_version(&self, version: u32) {
+        let mut inner = self.inner();
+        let t = inner.last_t;
+        inner.judge.on_log_version(version.into(), t);
+    }
+
     /// Counts something that no checker looks at.
     pub fn count(&self, what: &'static str) {
         *self.inner().others.entry(what).or_default() += 1;

@@ -216,14 +216,17 @@ impl Client {
         }
     }
 
-    /// Counts the jobs that are not finished, as far as its node knows.
+    /// Counts the jobs that are not finished, as far as its node knows, and notes the log version.
     async fn count(&mut self) {
         let unfinished = |state: &State| {
             let queues = state.totals().queues.into_iter();
-            queues.map(|(name, totals)| (name.to_string(), totals.unfinished)).collect()
+            let open = queues.map(|(name, totals)| (name.to_string(), totals.unfinished));
+            (open.collect(), state.version())
         };
-        if let Ok(open) = self.handle.read(Consistency::Stale, HOLD, unfinished).await {
-            self.shared_jobs.on_counts(open.value);
+        if let Ok(read) = self.handle.read(Consistency::Stale, HOLD, unfinished).await {
+            let (open, version) = read.value;
+            self.shared_jobs.on_counts(open);
+            self.recorder.log_version(version);
         }
     }
 

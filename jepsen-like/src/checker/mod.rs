@@ -5,6 +5,7 @@
 //! operation may explain an observation, but never prove a violation.
 
 mod claim_identity;
+mod leases;
 mod pause_and_purge;
 mod requested_delay;
 mod s10_attempts_exact;
@@ -15,6 +16,8 @@ mod s19_fenced_write;
 mod s1_durable_add;
 mod s20_dependencies;
 mod s2_no_phantom;
+mod s35_suspects;
+mod s36_cancelled_runs;
 mod s3_idempotent_add;
 mod s4_completed_once;
 mod s5_monotonic_tokens;
@@ -24,6 +27,7 @@ mod s9_delay_not_early;
 mod suite;
 mod verdict;
 
+pub(crate) use leases::LeaseHistory;
 pub use s1_durable_add::DurableAddChecker;
 pub use s2_no_phantom::PhantomJobChecker;
 pub use s3_idempotent_add::IdempotentAddChecker;

@@ -65,6 +65,10 @@ pub enum Promise {
     S31,
     /// An acknowledged save or message stays as it is, and a former lease holder never saves.
     S32,
+    /// A job that was lost twice in a row backs off, and a worker never holds two such jobs.
+    S35,
+    /// The group and the dependents of a cancelled job wait until its worker reports or its lease ends.
+    S36,
     /// A leader that crashed is replaced.
     L1,
     /// A leader that hangs, or is cut off, is replaced.
@@ -126,6 +130,8 @@ impl Promise {
             Self::S28 => "no grant exceeds the limits of its share or falls into its pause",
             Self::S31 => "a message of SQS arrives until it is deleted, and a group in order",
             Self::S32 => "saves and messages stay, and only the lease holder saves",
+            Self::S35 => "a job that was lost twice backs off, and a worker holds only one",
+            Self::S36 => "a group and dependents wait until a cancelled job has stopped",
             Self::L1 => "a leader that crashed is replaced: the time without a write",
             Self::L2 => "a leader that hangs or is cut off is replaced: the time without a write",
             Self::L3 => "the loss of another node stops nothing: the time without a write",

@@ -197,6 +197,7 @@ fn sample(status: &Value, t: u64, node: &str, (home, life): (u32, u32)) -> Optio
         commit: status["commit_index"].as_u64()?,
         applied: status["applied_index"].as_u64()?,
         hash: status["state_hash"].as_str()?.to_owned(),
+        log_version: status["log_version"]["in_force"].as_u64(),
         is_final: false,
     })
 }

@@ -63,6 +63,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
     server("M44", "a save takes any token", "pause", "mixed"),
     server("M45", "a message before its receive is dropped", "pause", "mixed"),
     server("M50", "a busy server calls workers gone", "cpu-short", "mixed"),
+    server("M52", "a job that is lost again doesn't back off", "pause", "hot-job"),
+    server("M53", "a cancelled run holds nothing back", "pause", "groups"),
     harness("H1", "kill -9 kills nobody", "kill"),
     harness("H2", "the final read is left out", "kill"),
     harness("H3", "the rules of the network drop nothing", "partition"),

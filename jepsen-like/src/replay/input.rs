@@ -35,6 +35,8 @@ pub(crate) struct ReplayChecker {
     latest: u64,
     pub(super) claims: Vec<Claim>,
     pub(super) uses: Vec<LeaseHolderCall>,
+    /// By token: the position in the history at which a report was first refused as stale.
+    pub(super) stale_reports: BTreeMap<u64, u64>,
     /// The responses with the counts, and their revisions.
     pub(super) counts: Vec<(u64, Operation)>,
     /// How many changes the calls could have made when the first revision was returned.
@@ -134,6 +136,7 @@ impl ReplayChecker {
         if completion.kind == EventKind::Ok {
             self.on_ok(operation);
         } else {
+            self.note_stale_report(operation);
             for (job, _) in invoke.added_jobs() {
                 let number = self.names.number(job) as usize;
                 self.jobs[number].on_refused();
@@ -147,6 +150,17 @@ impl ReplayChecker {
             self.early.iter().position(|(about, f)| about == job && *f == invoke.f)
         {
             self.early.swap_remove(call);
+        }
+    }
+
+    fn note_stale_report(&mut self, Operation { invoke, completion }: &Operation) {
+        let is_report = matches!(
+            invoke.f,
+            OperationKind::Complete | OperationKind::Fail | OperationKind::Release
+        );
+        let is_stale = completion.err.as_ref().is_some_and(|error| error.kind == "stale_token");
+        if let Some(token) = invoke.tok.filter(|_| is_report && is_stale) {
+            self.stale_reports.entry(token).or_insert(completion.i);
         }
     }
 
@@ -203,7 +217,10 @@ impl ReplayChecker {
 }
 
 /// The conditions of a claim.
-pub(super) fn claim_filter(invoke: &Event, labels: &mut NameTables) -> ClaimFilter {
+pub(super) fn claim_filter(claim: &Claim, labels: &mut NameTables) -> ClaimFilter {
+    let Operation { invoke, completion } = &claim.operation;
+    // A repeat returns the grant of an earlier invocation.
+    let is_repeat = completion.rev != Some(claim.rev);
     let listed = |field: &str, names: &mut NameInterner| -> Vec<u32> {
         let listed = invoke.args.get(field).and_then(Value::as_array);
         listed.into_iter().flatten().filter_map(Value::as_str).map(|it| names.number(it)).collect()
@@ -213,6 +230,7 @@ pub(super) fn claim_filter(invoke: &Event, labels: &mut NameTables) -> ClaimFilt
         work_types: listed("work_types", &mut labels.work_types),
         worker: labels.workers.number(invoke.args["node_id"].as_str().unwrap_or_default()),
         cores: invoke.args["capacity"]["cores"].as_u64().unwrap_or(0),
+        invoked: if is_repeat { 0 } else { invoke.i },
         zones: {
             let zones = invoke.args["capacity"]["zone"].as_array().into_iter().flatten();
             zones.filter_map(Value::as_str).map(|zone| labels.zones.number(zone)).collect()

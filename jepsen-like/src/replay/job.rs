@@ -4,6 +4,7 @@ use serde_json::Value;
 
 use super::{
     groups::AddRevisionRange,
+    holds::may_be_lost_again,
     names::NameInterner,
     queue::JobAttributes,
     ready::PlacementNeeds,
@@ -254,9 +255,9 @@ impl JobFacts {
         if self.is_made_anew || self.is_mixed && !self.is_settled {
             return JobTimeline::Unclear;
         }
-        self.marks.extend(log.attempts.iter().map(|attempt| Observation {
+        self.marks.extend(log.attempts.iter().enumerate().map(|(place, attempt)| Observation {
             rev: attempt.token,
-            what: ObservationKind::Granted { unleased: unleased(attempt) },
+            what: ObservationKind::Granted { unleased: unleased(&log.attempts[..=place]) },
         }));
         self.marks.sort_unstable();
         let is_told = self.marks.iter().any(|mark| {
@@ -346,8 +347,11 @@ fn state_in(res: &Value) -> Option<PossibleJobStates> {
     PossibleJobStates::named(res.get("state").and_then(Value::as_str).filter(|_| !is_archived)?)
 }
 
-fn unleased(attempt: &Attempt) -> PossibleJobStates {
-    attempt.end.map_or(PossibleJobStates::NONE, after_end)
+/// The possible states after the last of these attempts.
+fn unleased(attempts: &[Attempt]) -> PossibleJobStates {
+    let end = attempts.last().and_then(|attempt| attempt.end);
+    let states = end.map_or(PossibleJobStates::NONE, after_end);
+    if may_be_lost_again(attempts) { states.or(PossibleJobStates::SCHEDULED) } else { states }
 }
 
 /// The possible states after an attempt with this end.

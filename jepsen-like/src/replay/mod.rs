@@ -16,6 +16,7 @@
 
 mod count_bounds;
 mod groups;
+mod holds;
 mod input;
 mod job;
 mod last_grants;

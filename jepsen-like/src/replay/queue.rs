@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::{
     count_bounds::JobCountBounds,
     groups::{AddRevisionRange, Group},
+    holds::Holds,
     last_grants::LastGrants,
     pause_state::PauseState,
     ready::{ClaimOrderKey, JobClass, PlacementNeeds, ReadyJobs},
@@ -46,6 +47,8 @@ pub(super) struct ClaimFilter {
     pub(super) worker: u32,
     /// The cores of its worker for all of its jobs.
     pub(super) cores: u64,
+    /// A position in the history before which it didn't take effect.
+    pub(super) invoked: u64,
 }
 
 impl ClaimFilter {
@@ -74,6 +77,7 @@ pub(super) struct QueueModel {
     /// The revision that it shows.
     pub(super) now: u64,
     pub(super) line: LastGrants,
+    pub(super) holds: Holds,
 }
 
 impl QueueModel {
@@ -181,10 +185,12 @@ impl QueueModel {
         };
         let everywhere = filter.queues.is_empty().then(|| self.ready.heads());
         let listed = filter.queues.iter().flat_map(|queue| self.ready.heads_of(*queue));
-        everywhere.into_iter().flatten().chain(listed).filter(move |(lane, _)| {
+        everywhere.into_iter().flatten().chain(listed).filter(move |(lane, rank)| {
             let is_wanted =
                 filter.work_types.is_empty() || filter.work_types.contains(&lane.work_type);
-            is_wanted && filter.fits(lane.needs, taken) && is_open(lane)
+            let group = self.jobs[rank.job as usize].traits.group;
+            let may_be_held = self.holds.may_skip((rank.job, group), filter.invoked);
+            is_wanted && filter.fits(lane.needs, taken) && is_open(lane) && !may_be_held
         })
     }
 

@@ -8,6 +8,7 @@ use std::{
 use serde_json::Value;
 
 use super::{
+    holds::Aftermath,
     input::{Claim, LeaseHolderCall, ReplayChecker, claim_filter},
     job::{JobFacts, JobTimeline, PurgeRevisions},
     names::NameInterner,
@@ -36,6 +37,7 @@ struct Grant {
     /// Its claim, if that got a response.
     claim: Option<usize>,
     worker: Option<u32>,
+    aftermath: Aftermath,
 }
 
 /// A check of the queue after some revision.
@@ -94,18 +96,27 @@ fn grants(claims: &[Claim], logs: &[Option<&JobView>], workers: &mut NameInterne
         let Some(job) = claim.job else { continue };
         let worker = claim.operation.invoke.args["node_id"].as_str();
         let worker = worker.map(|worker| workers.number(worker));
-        grants.push(Grant { job, token: claim.rev, claim: Some(place), worker });
+        let aftermath = aftermath(logs[job as usize], claim.rev);
+        grants.push(Grant { job, token: claim.rev, claim: Some(place), worker, aftermath });
     }
     for (job, log) in (0..).zip(logs) {
         for attempt in log.iter().flat_map(|log| &log.attempts) {
             let worker = Some(workers.number(&attempt.node_id));
-            grants.push(Grant { job, token: attempt.token, claim: None, worker });
+            let aftermath = aftermath(*log, attempt.token);
+            grants.push(Grant { job, token: attempt.token, claim: None, worker, aftermath });
         }
     }
     // The first response of a claim comes before its repeats, and a response before the log.
     grants.sort_by_key(|grant| (grant.job, grant.token, grant.claim.is_none(), grant.claim));
     grants.dedup_by_key(|grant| (grant.job, grant.token));
     grants
+}
+
+/// The aftermath of the attempt with this token. A job whose log lacks it is never certainly ready.
+fn aftermath(log: Option<&JobView>, token: u64) -> Aftermath {
+    let attempts = log.map_or(&[][..], |log| &log.attempts);
+    let place = attempts.iter().position(|attempt| attempt.token == token);
+    place.map(|place| Aftermath::of(&attempts[..=place])).unwrap_or_default()
 }
 
 /// S7: no call was accepted under a token after the next grant of its job.
@@ -219,7 +230,8 @@ impl Replayer {
         let nothing = nothing.map(|(place, claim)| (claim.rev, PendingCheck::Nothing(place)));
         let counts = self.replay.counts.iter().enumerate();
         let counts = counts.map(|(place, (rev, _))| (*rev, PendingCheck::Counts(place)));
-        let mut checks: Vec<(u64, PendingCheck)> = granted.chain(nothing).chain(counts).collect();
+        // Stable: a grant ends holds, so it comes after the reads of the revision before it.
+        let mut checks: Vec<(u64, PendingCheck)> = nothing.chain(counts).chain(granted).collect();
         checks.sort_by_key(|(at, _)| *at);
         let mut changes = changes.iter().peekable();
         for (at, check) in checks {
@@ -233,17 +245,25 @@ impl Replayer {
                 }
             }
             match check {
-                PendingCheck::Grant(Grant { job, token, claim, worker }) => {
+                PendingCheck::Grant(Grant { job, token, claim, worker, aftermath }) => {
                     self.judge_group(job, claim);
                     if let Some(claim) = claim {
                         self.judge_choice(job, claim);
                     }
                     self.queue.note_grant(job, worker, token);
+                    self.note_holds(job, token, aftermath);
                 }
                 PendingCheck::Nothing(claim) => self.judge_nothing(claim),
                 PendingCheck::Counts(place) => self.judge_counts(place),
             }
         }
+    }
+
+    fn note_holds(&mut self, job: u32, token: u64, aftermath: Aftermath) {
+        let Job { traits, is_purged, .. } = self.queue.jobs[job as usize];
+        // A purged job becomes a cancelled run only when it is cleared, which may be after the report.
+        let reported = self.replay.stale_reports.get(&token).copied().filter(|_| !is_purged);
+        self.queue.holds.note_grant((job, traits.group), aftermath, reported);
     }
 
     fn judge_group(&mut self, job: u32, claim: Option<usize>) {
@@ -261,8 +281,7 @@ impl Replayer {
     }
 
     fn judge_choice(&mut self, job: u32, claim: usize) {
-        let filter =
-            claim_filter(&self.replay.claims[claim].operation.invoke, &mut self.replay.labels);
+        let filter = claim_filter(&self.replay.claims[claim], &mut self.replay.labels);
         if self.queue.lacks_needs(&filter, job) {
             let name = self.replay.names.name(job);
             let sentence = format!("{name} was handed out to a worker that lacks what it needs");
@@ -282,8 +301,7 @@ impl Replayer {
     }
 
     fn judge_nothing(&mut self, claim: usize) {
-        let filter =
-            claim_filter(&self.replay.claims[claim].operation.invoke, &mut self.replay.labels);
+        let filter = claim_filter(&self.replay.claims[claim], &mut self.replay.labels);
         self.order.counts.add("empty");
         let ready = self.queue.ready_for(&filter).next();
         if let Some((_, rank)) = ready {

@@ -99,6 +99,9 @@ pub struct StatusSample {
     pub applied: u64,
     /// The hash chain at that index.
     pub hash: String,
+    /// The log version in force, if the node reports it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub log_version: Option<u64>,
     /// Whether it is the last sample of a voter, after the run, when all should have applied the same.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_final: bool,
@@ -340,6 +343,7 @@ pub(super) mod tests {
             commit: 1,
             applied: 1,
             hash: String::new(),
+            log_version: None,
             is_final: false,
         }
     }

@@ -19,16 +19,21 @@ pub(super) const PROFILE: WorkloadProfile = WorkloadProfile {
         (1, ProducerAction::Retry),
         (4, ProducerAction::Get),
     ]),
-    // One of eight steps ends the job, because a full attempt log proves nothing.
+    // One of six steps ends the job, because a full attempt log proves nothing.
     worker_actions: WeightedChoices(&[
         (2, WorkerAction::Complete),
         (1, WorkerAction::Renew),
+        (1, WorkerAction::ClaimAnother),
         (9, WorkerAction::Release),
         (1, WorkerAction::Postpone),
         (3, WorkerAction::Fail),
         (6, WorkerAction::Oversleep),
         (2, WorkerAction::Vanish),
     ]),
-    job: |_, _, _| json!({"max_attempts": 1_000}),
+    // The default backoff would stop a job that is lost repeatedly for minutes.
+    job: |_, _, _| {
+        let backoff = json!({"initial_ms": 400, "factor": 1, "max_ms": 400, "jitter": 0});
+        json!({"max_attempts": 1_000, "backoff": backoff})
+    },
     claim: |random| json!({"queues": ["hot"], "lease_ms": 100 + random.below(200)}),
 };

@@ -55,7 +55,7 @@ pub enum WorkerAction {
     CompleteTwice,
     /// Completes it with a follow-up job.
     CompleteThen,
-    /// Repeats its claim, and completes what it still holds.
+    /// Repeats its claim, and completes the job if it still holds it. Otherwise releases it.
     ClaimAgain,
     /// Claims a second job, and completes both. The first completion shows that the worker held both at once.
     ClaimAnother,
@@ -69,7 +69,7 @@ pub enum WorkerAction {
     Release,
     /// Releases it with a delay.
     Postpone,
-    /// Starts, extends the lease, completes.
+    /// Starts, extends the lease, completes. Releases the job if it was cancelled or lost.
     Renew,
     /// Lets the lease expire, and continues as if it hadn't.
     Oversleep,

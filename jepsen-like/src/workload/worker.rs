@@ -103,11 +103,10 @@ async fn act(
             }
             complete(client, held, Some(json!([then]))).await;
         }
-        WorkerAction::ClaimAgain => {
-            if let Some(held) = claimed(client, held.claim.clone()).await {
-                complete(client, &held, None).await;
-            }
-        }
+        WorkerAction::ClaimAgain => match claimed(client, held.claim.clone()).await {
+            Some(held) => complete(client, &held, None).await,
+            None => call(client, OperationKind::Release, json!({})).await,
+        },
         WorkerAction::ClaimAnother => {
             let another = claim(client, profile, None).await;
             complete(client, held, None).await;
@@ -136,8 +135,7 @@ async fn act(
         }
         WorkerAction::Renew => {
             call(client, OperationKind::Start, json!({})).await;
-            call(client, OperationKind::Heartbeat, json!({})).await;
-            complete(client, held, None).await;
+            renew_and_end(client, held).await;
         }
         WorkerAction::Oversleep => {
             let times = u32::try_from(client.random().below(3)).expect("few") + 2;
@@ -146,6 +144,17 @@ async fn act(
             complete(client, held, None).await;
         }
         WorkerAction::Vanish => {}
+    }
+}
+
+/// Extends the lease, and completes the job. If the lease isn't extended, the job may be cancelled, and is released.
+async fn renew_and_end(client: &mut impl Client, held: &LeasedJob) {
+    let beat =
+        Call::of_holder(OperationKind::Heartbeat, client.name(), &held.job, held.token, json!({}));
+    if client.execute(&beat).await.is_some() {
+        complete(client, held, None).await;
+    } else {
+        ask(client, OperationKind::Release, held, json!({})).await;
     }
 }
 
