@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{CallEffect, Change, CommandReply, State};
+use crate::{CallEffect, Change, CommandReply, MAX_ATTEMPTS_DEFAULT, State};
 
 /// The newest version of the rules that this build knows. Raise it whenever the rules reply to any command differently, keep
 /// other data or know another command. A state follows the version that its log has switched to, so every build keeps all
@@ -39,10 +39,17 @@ impl Version {
     /// while their parent can. A set is cancelled at its deadline. A row notes a result that was stored as text.
     pub const NINTH: Self = Self(9);
     /// A workflow keeps to one path, and a step's start is recorded. Waits for signals take messages, and receives take signals.
+    /// Jobs get 25 attempts, and are kept apart if they are lost repeatedly. Other jobs wait for a cancelled run. Failed jobs have no
+    /// limit by default, and follow-up jobs have none at all.
     pub const TENTH: Self = Self(10);
 
     /// The oldest version at which a server accepts commands. It applies the earlier rules only to replay old logs.
     pub const OLDEST_SERVED: Self = Self::NINTH;
+
+    /// The number of attempts of a job that has no limit of its own or of its queue.
+    pub fn default_attempts(self) -> u32 {
+        if self >= Self::TENTH { MAX_ATTEMPTS_DEFAULT } else { 3 }
+    }
 
     /// Checks that this build can follow this version.
     ///
@@ -109,6 +116,7 @@ impl State {
         self.version = self.version.max(version);
         self.indexes.dependents.version = self.version;
         if reaches_tenth {
+            self.dead_letters.bounds.lift_first_limits();
             self.wake_jobs_with_messages(changes);
         }
         CommandReply::Switched(once)

@@ -6,6 +6,7 @@ mod add_to;
 mod ages;
 mod audit;
 mod bulk;
+mod cancelled_runs;
 mod changes;
 mod children;
 mod claim;
@@ -38,6 +39,7 @@ mod share_limits;
 mod shares;
 mod signals;
 mod supersede;
+mod suspects;
 mod sweeps;
 mod time;
 mod tokens;
@@ -78,6 +80,7 @@ pub(crate) struct Model {
     pub(crate) jobs: Vec<Job>,
     /// In the order of their first pages.
     sets: Vec<children::Set>,
+    cancelled_runs: Vec<cancelled_runs::CancelledRun>,
     /// In the order of burial.
     pub(crate) graves: Vec<Grave>,
     pub(crate) retention: u64,
@@ -197,6 +200,8 @@ pub(crate) struct Job {
     /// The wait that released it, until it wakes.
     waiting: Option<queue::StepName>,
     stop: Option<queue::Stop>,
+    /// Whether it was lost twice in a row.
+    is_suspect: bool,
 }
 
 /// What version 7 records about a job.
@@ -228,12 +233,14 @@ pub(crate) enum Wake {
 }
 
 #[derive(Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub(crate) struct Attempt {
     pub(crate) number: u32,
     pub(crate) token: u64,
     pub(crate) claim: Claim,
     pub(crate) claimed_at: u64,
     pub(crate) started: bool,
+    is_unstarted: bool,
     has_paused_share: bool,
     is_of_dead_letter: bool,
     /// How many new outcomes and changed checkpoints it has saved.
@@ -323,6 +330,7 @@ impl Model {
             added: 0,
             jobs: Vec::new(),
             sets: Vec::new(),
+            cancelled_runs: Vec::new(),
             graves: Vec::new(),
             retention: limits.retention_ms,
             former_retentions: Vec::new(),
@@ -400,6 +408,20 @@ impl Model {
         self.version >= 10 && !self.ignores(rule)
     }
 
+    fn default_attempts(&self) -> u32 {
+        if self.follows_10(Rule::AttemptsOutlastOutages) { 25 } else { 3 }
+    }
+
+    fn lift_limits_of_letters(&mut self) {
+        let none = (1 << 53) - 1;
+        if self.letters_max == 1_000_000 {
+            self.letters_max = none;
+        }
+        if self.letter_bytes_max == 268_435_456 {
+            self.letter_bytes_max = none;
+        }
+    }
+
     /// Whether a blocked job waits for this one.
     fn is_awaited(&self, id: &JobId) -> bool {
         self.jobs.iter().any(|it| it.phase == JobState::Blocked && it.unmet.contains(id))
@@ -450,6 +472,7 @@ impl Model {
                 let reaches_10 = self.version < 10 && *version >= 10;
                 self.version = self.version.max(*version);
                 if reaches_10 {
+                    self.lift_limits_of_letters();
                     self.wake_jobs_with_messages();
                 }
                 Ok(CommandReply::Switched(once))
@@ -492,7 +515,10 @@ impl Model {
     /// Whether it could be claimed, if its queue and its share were open.
     fn is_ready(&self, at: usize) -> bool {
         let job = &self.jobs[at];
-        if job.phase != JobState::Pending || job.purge.is_some() {
+        if job.phase != JobState::Pending
+            || job.purge.is_some()
+            || self.is_behind_cancelled_run(job)
+        {
             return false;
         }
         // A purged job holds its group until it is cleared: phases count here, not what is seen.
@@ -507,7 +533,7 @@ impl Model {
         let queue = self.jobs[at].new.queue.clone();
         let were_ready = self.ready_in_group_of(at);
         let was_leased = self.jobs[at].is_leased();
-        let had_capacity = leased(self.jobs[at].phase) && !self.jobs[at].held_to.needs.is_empty();
+        let had_capacity = leased(self.jobs[at].phase) && !self.jobs[at].needs().is_empty();
         let (before, was_purged) = (self.jobs[at].phase, self.jobs[at].purge.is_some());
         edit(&mut self.jobs[at]);
         self.jobs[at].pending_since = self.follows_8(Rule::PendingSince).then_some(self.wall);
@@ -560,7 +586,7 @@ impl Model {
         if self.is_ready(at) {
             let new = &self.jobs[at].new;
             let (queue, work_type) = (new.queue.clone(), new.work_type.clone());
-            let needs = Arc::new(self.jobs[at].held_to.needs.clone());
+            let needs = Arc::new(self.jobs[at].needs());
             let is_private = self.is_private(&queue);
             self.changes.push(if needs.is_empty() && !is_private {
                 Change::Ready { queue, work_type }

@@ -287,6 +287,15 @@ pub(crate) enum Rule {
     OtherDependentsPassCancels,
     BulkRetriesSkipCompletedSteps,
     BulkRetriesSkipAbandonedChildren,
+    AttemptsOutlastOutages,
+    RepeatedLossesCount,
+    OneSuspectPerWorker,
+    GroupsAwaitCancelledRuns,
+    DependentsAwaitCancelledRuns,
+    ReportsEndCancelledRuns,
+    ParentsAwaitCancelledRuns,
+    AncestorsAwaitCancelledRuns,
+    FollowUpsAlwaysFit,
     MissedCallsStop,
     StartedStepsAreRequired,
     ReceivesAreRequired,
@@ -577,7 +586,9 @@ const RULES_OF_WORKFLOWS: [Rule; 61] = [
 ];
 
 /// The rules that runs with child sets notice, by the bug that ignoring them plants.
-const RULES_OF_CHILDREN: [Rule; 46] = [
+const RULES_OF_CHILDREN: [Rule; 48] = [
+    Rule::ParentsAwaitCancelledRuns,
+    Rule::AncestorsAwaitCancelledRuns,
     Rule::BulkRetriesSkipAbandonedChildren,
     // An early callback.
     Rule::CancelsPrecedeCallbacks,
@@ -674,6 +685,16 @@ const RULES_OF_THE_PATH: [Rule; 37] = [
     Rule::GrantsSayBlank,
 ];
 
+const RULES_OF_SAFE_DEFAULTS: [Rule; 7] = [
+    Rule::AttemptsOutlastOutages,
+    Rule::RepeatedLossesCount,
+    Rule::OneSuspectPerWorker,
+    Rule::GroupsAwaitCancelledRuns,
+    Rule::DependentsAwaitCancelledRuns,
+    Rule::ReportsEndCancelledRuns,
+    Rule::FollowUpsAlwaysFit,
+];
+
 /// Within so many seeds each has to be noticed.
 const SEEDS: u64 = 100;
 
@@ -704,6 +725,12 @@ fn an_ignored_rule_of_child_sets_is_noticed() {
 #[ignore = "slow"]
 fn an_ignored_rule_of_the_path_is_noticed() {
     assert_noticed(RULES_OF_THE_PATH.into());
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_ignored_rule_of_the_safe_defaults_is_noticed() {
+    assert_noticed(RULES_OF_SAFE_DEFAULTS.into());
 }
 
 fn assert_noticed(mut missed: Vec<Rule>) {

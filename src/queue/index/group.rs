@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{GroupName, JobNumber, QueueName, model::job::Job};
+use crate::{GroupName, JobId, JobNumber, QueueName, model::job::Job};
 
 /// A group, and the queue of one of its FIFOs; `None` for the FIFO across queues.
 pub(crate) type FifoKey = (GroupName, Option<QueueName>);
@@ -14,7 +14,11 @@ pub(crate) type FifoHeads = [Option<JobNumber>; 2];
 
 /// The FIFOs that have unfinished jobs. Derived from the jobs; rebuilt at load.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Groups(BTreeMap<FifoKey, GroupFifo>);
+pub(crate) struct Groups {
+    lines: BTreeMap<FifoKey, GroupFifo>,
+    /// The lines in which a cancelled job may still run.
+    held: BTreeMap<FifoKey, JobId>,
+}
 
 /// A FIFO of jobs. Its *head* is the first unfinished job. Only the head can be claimed, and only while no job of the FIFO
 /// is leased. A head that is delayed, backing off or blocked holds back the jobs behind it. If a retry or a move puts a job in
@@ -48,7 +52,7 @@ impl Job {
 impl Groups {
     /// The number of lines.
     pub(crate) fn len(&self) -> usize {
-        self.0.len()
+        self.lines.len()
     }
 
     #[inline]
@@ -60,7 +64,7 @@ impl Groups {
 
     fn enter_line(&mut self, key: FifoKey, job: &Job) {
         let alone = || GroupFifo { head: job.number, behind: BTreeSet::new(), leased: None };
-        let line = self.0.entry(key).or_insert_with(alone);
+        let line = self.lines.entry(key).or_insert_with(alone);
         if line.head != job.number {
             line.behind.insert(line.head.max(job.number));
             line.head = line.head.min(job.number);
@@ -78,25 +82,25 @@ impl Groups {
     }
 
     fn leave_line(&mut self, key: &FifoKey, job: JobNumber) {
-        let Some(line) = self.0.get_mut(key) else { return };
+        let Some(line) = self.lines.get_mut(key) else { return };
         line.leased = line.leased.filter(|leased| *leased != job);
         if line.head != job {
             line.behind.remove(&job);
         } else if let Some(next) = line.behind.pop_first() {
             line.head = next;
         } else {
-            self.0.remove(key);
+            self.lines.remove(key);
         }
     }
 
     /// Returns the first unfinished job of each of a job's lines.
     pub(crate) fn heads(&self, job: &Job) -> FifoHeads {
-        job.keys().map(|key| Some(self.0.get(&key?)?.head))
+        job.keys().map(|key| Some(self.lines.get(&key?)?.head))
     }
 
     /// Returns another job that this one waits for: the leased job of one of its lines, or else the job that is next there.
     pub(crate) fn ahead_of(&self, job: &Job) -> Option<JobNumber> {
-        let lines = job.lines().filter_map(|key| self.0.get(&key));
+        let lines = job.lines().filter_map(|key| self.lines.get(&key));
         lines.map(|line| line.leased.unwrap_or(line.head)).find(|first| *first != job.number)
     }
 
@@ -104,7 +108,27 @@ impl Groups {
     #[inline]
     pub(crate) fn allows_claim(&self, job: &Job) -> bool {
         let allows_claim = |line: &GroupFifo| line.head == job.number && line.leased.is_none();
-        job.group().is_none() || job.lines().all(|key| self.0.get(&key).is_some_and(allows_claim))
+        let is_free =
+            |key| self.lines.get(&key).is_some_and(allows_claim) && !self.held.contains_key(&key);
+        job.group().is_none() || job.lines().all(is_free)
+    }
+
+    /// Lets no job of a line start, because this cancelled job may still run.
+    pub(crate) fn hold(&mut self, line: &FifoKey, cancelled: &JobId) {
+        self.held.insert(line.clone(), cancelled.clone());
+    }
+
+    pub(crate) fn unhold(&mut self, line: &FifoKey) {
+        self.held.remove(line);
+    }
+
+    /// The cancelled job that holds one of this job's lines.
+    pub(crate) fn cancelled_ahead_of(&self, job: &Job) -> Option<&JobId> {
+        job.lines().find_map(|key| self.held.get(&key))
+    }
+
+    pub(crate) fn head_of(&self, line: &FifoKey) -> Option<JobNumber> {
+        self.lines.get(line).map(|line| line.head)
     }
 
     /// Returns the heads that wait because a later job of their line is leased.
@@ -113,6 +137,6 @@ impl Groups {
             let leased = line.leased?;
             (line.head != leased).then_some(line.head)
         };
-        self.0.values().filter_map(held_back)
+        self.lines.values().filter_map(held_back)
     }
 }

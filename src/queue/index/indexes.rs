@@ -6,8 +6,8 @@ use imbl::OrdMap;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::{
-    Claim, JobId, JobNumber, JobState, QueueName, QueueRecord, RequestId, RetainedResult, Schedule,
-    ScheduleName, State, Stop, Token, TokenName, TokenRecord, WallMs, WorkerId,
+    Claim, ClockMs, JobId, JobNumber, JobState, QueueName, QueueRecord, RequestId, RetainedResult,
+    Schedule, ScheduleName, State, Stop, Token, TokenName, TokenRecord, WallMs, WorkerId,
     index::{
         by_number::JobMap,
         children::ChildIndex,
@@ -65,6 +65,8 @@ pub(crate) struct Indexes {
     pub(crate) share_loads: ShareLoads,
     /// The next time of each schedule that is not paused.
     pub(crate) next_times: BTreeSet<(WallMs, ScheduleName)>,
+    /// When the lease of each cancelled run ends.
+    pub(crate) cancelled_run_ends: BTreeSet<(ClockMs, Token)>,
     /// When each access token expires.
     pub(crate) token_ends: BTreeSet<(WallMs, TokenName)>,
     /// The grants that each claim got. Different claims may have the same key, so callers must compare the worker and the
@@ -119,6 +121,9 @@ impl Indexes {
         for queue in state.queues.values() {
             indexes.bounds.enter(queue);
             indexes.size += queue.weigh();
+        }
+        for run in state.cancelled_runs.values() {
+            indexes.enter_cancelled_run(run);
         }
         for job in state.jobs.values() {
             indexes.add(job, state.queues.get(&job.attributes.queue));

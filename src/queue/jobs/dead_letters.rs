@@ -8,9 +8,8 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    CallEffect, ClockMs, CommandReply, DEAD_LETTER_BYTES_MAX, DEAD_LETTERS_MAX, DiscardJobs, Job,
-    JobId, JobNumber, JobState, LIMIT_MAX, QueueName, RETRY_MAX, Rejection, SetDeadLetterLimits,
-    State, Version,
+    CallEffect, ClockMs, CommandReply, DiscardJobs, Job, JobId, JobNumber, JobState, LIMIT_MAX,
+    QueueName, RETRY_MAX, Rejection, SetDeadLetterLimits, State, Version,
     model::job::{EndState, Phase},
     state::FoundJobOrTombstone,
 };
@@ -19,7 +18,7 @@ use crate::{
 const DISCARDED_DEPENDENCIES_MAX: usize = 50_000;
 
 /// Limits for the dead letters that stay after their retention. Beyond either limit, the queue that uses most of it
-/// loses its oldest.
+/// loses its oldest. [`LIMIT_MAX`] stands for no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadLetterBounds {
     /// The largest number of dead letters.
@@ -28,9 +27,23 @@ pub struct DeadLetterBounds {
     pub bytes_max: u64,
 }
 
+/// The limits with which a state starts. They apply until log version 10.
 impl Default for DeadLetterBounds {
     fn default() -> Self {
-        Self { jobs_max: DEAD_LETTERS_MAX, bytes_max: DEAD_LETTER_BYTES_MAX }
+        Self { jobs_max: 1_000_000, bytes_max: 256 << 20 }
+    }
+}
+
+impl DeadLetterBounds {
+    /// Removes each limit that still has its first value.
+    pub(crate) fn lift_first_limits(&mut self) {
+        let first = Self::default();
+        if self.jobs_max == first.jobs_max {
+            self.jobs_max = LIMIT_MAX;
+        }
+        if self.bytes_max == first.bytes_max {
+            self.bytes_max = LIMIT_MAX;
+        }
     }
 }
 

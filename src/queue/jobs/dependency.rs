@@ -32,6 +32,8 @@ pub(crate) struct Dependents {
     blocked: DependencyWaiters,
     /// The retried jobs that wait for dependencies ([`Phase::PutBack`]).
     put_back: DependencyWaiters,
+    /// The number of cancelled runs of each job and its descendants. While it has any, its end isn't passed on.
+    held: BTreeMap<JobId, u32>,
     /// The version of the rules, which decides for which ended dependencies retried jobs wait.
     pub(crate) version: Version,
 }
@@ -75,6 +77,9 @@ impl Dependents {
 
     /// Records the end of a job, so that the jobs that wait for it are updated.
     pub(crate) fn on_end(&mut self, job: &Job) {
+        if self.is_held(&job.id) {
+            return;
+        }
         self.blocked.on_end(&job.id);
         if self.put_back.waiting.is_empty() {
             return;
@@ -85,6 +90,26 @@ impl Dependents {
         } else {
             self.put_back.on_end(&job.id);
         }
+    }
+
+    /// Counts a cancelled run of this job, or of a descendant.
+    pub(crate) fn hold(&mut self, id: &JobId) {
+        *self.held.entry(id.clone()).or_default() += 1;
+        self.blocked.ended.remove(id);
+        self.put_back.ended.remove(id);
+    }
+
+    /// Undoes [`Dependents::hold`]. If the job has ended, [`Dependents::on_end`] must follow.
+    pub(crate) fn unhold(&mut self, id: &JobId) {
+        match self.held.get_mut(id) {
+            Some(runs) if *runs > 1 => *runs -= 1,
+            _ => _ = self.held.remove(id),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn is_held(&self, id: &JobId) -> bool {
+        !self.held.is_empty() && self.held.contains_key(id)
     }
 
     /// Whether retried jobs wait for this dependency although it has ended, until it is retried, too.
@@ -196,6 +221,17 @@ impl State {
 
     /// The state of a job, as its dependents see it.
     pub(crate) fn state_for_dependents(&self, kept: &FoundJobOrTombstone<'_>) -> JobState {
+        if let FoundJobOrTombstone::Job(job) = kept
+            && self.version >= Version::TENTH
+            && job.state().is_terminal()
+        {
+            // A purged job keeps its lease until it is cleared.
+            let is_leased = self.job_numbered(job.number).lease().is_some();
+            if is_leased || self.indexes.dependents.is_held(&job.id) {
+                return JobState::Running;
+            }
+        }
+
         let has_moved = self.version >= Version::SEVENTH && kept.dead_letter_of().is_some();
         if has_moved { JobState::Failed } else { kept.state() }
     }

@@ -82,6 +82,10 @@ impl State {
             }
             if !capacity.is_empty() {
                 comparisons += self.restart_search(claim, &grant.queue, &mut search);
+            } else if self.indexes.loads.len() > 0 && self.job_numbered(next.number()).is_suspect()
+            {
+                // The search may remember the suspects of other queues.
+                search = ClaimSearch::default();
             }
             let is_sixth = self.version == Version::SIXTH;
             bytes += if is_sixth { grant.tags.bytes() } else { 0 };

@@ -10,9 +10,8 @@ use thin_vec::ThinVec;
 use crate::{
     ATTEMPTS_UNLIMITED, AddedJob, CallEffect, Change, Command, CommandReply, ConditionState,
     Conditions, Delay, JobId, JobMarks, JobNumber, JobState, LEASE_MS_DEFAULT, LEASE_MS_MAX,
-    LEASE_MS_MIN, MAX_ATTEMPTS_DEFAULT, MAX_ATTEMPTS_MAX, NEEDS_A_QUEUE_MAX, Needs, NewJob,
-    OnDuplicate, PRIORITY_MAX, QueueName, QueueRestriction, Rejection, State, TAGS_MAX, Transition,
-    Version,
+    LEASE_MS_MIN, MAX_ATTEMPTS_MAX, NEEDS_A_QUEUE_MAX, Needs, NewJob, OnDuplicate, PRIORITY_MAX,
+    QueueName, QueueRestriction, Rejection, State, TAGS_MAX, Transition, Version,
     index::id_index,
     jobs::dependency::{self, InitialDependencyStatus},
     model::{
@@ -121,13 +120,13 @@ impl State {
         }
     }
 
-    /// Checks that the follow-up jobs of a job don't enlarge a queue that is far above its limits.
+    /// In version 9, checks that the follow-up jobs of a job don't enlarge a queue that is far above its limits.
     pub(super) fn check_follow_ups(
         &self,
         number: JobNumber,
         checked: &ValidatedJobs,
     ) -> Result<(), Rejection> {
-        if self.version < Version::NINTH || self.indexes.bounds.on_adds.is_empty() {
+        if self.version != Version::NINTH || self.indexes.bounds.on_adds.is_empty() {
             return Ok(());
         }
         let job = self.job_numbered(number);
@@ -366,7 +365,7 @@ impl State {
             content_type: new.payload.content_type,
             priority: new.priority,
             lease_ms: lease_ms.unwrap_or(LEASE_MS_DEFAULT),
-            max_attempts: max_attempts.unwrap_or(MAX_ATTEMPTS_DEFAULT),
+            max_attempts: max_attempts.unwrap_or(self.version.default_attempts()),
             backoff: new.backoff,
             is_local,
             marks,

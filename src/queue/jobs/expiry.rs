@@ -4,6 +4,7 @@
 use crate::{
     AttemptEnd, Change, ClockMs, JobNumber, Stamp, State, Tombstone, Version,
     index::timers::TimerKind,
+    jobs::suspects::Loss,
     model::job::{AttemptOutcome, EndState, Phase},
     queues::retry_policy::RetryDecision,
 };
@@ -45,6 +46,7 @@ impl State {
         let made_up_ms = self.lost_time.made_up_ms;
         timers.due(self.clock, made_up_ms).is_some()
             || timers.due_by_wall(self.wall).is_some()
+            || self.next_cancelled_run_end().is_some_and(|end| end <= self.clock)
             || self.indexes.bounds.window_over(self.clock).is_some()
             || self.indexes.ready.reservations.ends_at().is_some_and(|end| end <= self.clock)
             || self.next_share_time().is_some_and(|at| at <= self.clock)
@@ -93,6 +95,7 @@ impl State {
     /// Does the most urgent piece of work. `false` if there is none.
     fn step(&mut self, changes: &mut Vec<Change>) -> bool {
         self.settle_timer(changes)
+            || self.expire_cancelled_run(changes)
             || self.end_window(changes)
             || self.end_share_time(changes)
             || self.indexes.ready.reservations.end_next(self.clock)
@@ -155,21 +158,24 @@ impl State {
     }
 
     /// Ends an attempt because the worker lost its lease. The attempt counts, unless it saved something new. If the job
-    /// has attempts left, it's ready again immediately, in its original position.
+    /// has attempts left, it keeps its position, and backs off only if it is lost repeatedly.
     pub(crate) fn lose_lease(
         &mut self,
         number: JobNumber,
         how: AttemptEnd,
         changes: &mut Vec<Change>,
     ) {
-        let ended = AttemptOutcome::plainly(how, self.wall);
         let job = self.job_numbered(number);
         let fate = if self.is_free_attempt(job) {
             RetryDecision::Resumes
         } else {
             self.retry_decision(job, true)
         };
-        self.end_without_success(number, ended, (fate, 0), changes);
+
+        let Loss { wait_ms, error } = self.judge_loss(number, &fate, None, changes);
+        let run_at = (wait_ms > 0).then(|| self.wall.after(wait_ms));
+        let ended = AttemptOutcome { how, at: self.wall, error, run_at };
+        self.end_without_success(number, ended, (fate, wait_ms), changes);
     }
 
     fn wake(&mut self, number: JobNumber, changes: &mut Vec<Change>) {

@@ -3,6 +3,7 @@
 mod add_to;
 mod age;
 pub(crate) mod bulk;
+pub(crate) mod cancelled_runs;
 pub(crate) mod changes;
 pub(crate) mod children;
 mod content;
@@ -31,6 +32,7 @@ pub(crate) mod settle;
 pub(crate) mod shortage;
 mod signals;
 mod supersede;
+mod suspects;
 pub(crate) mod transition;
 pub(crate) mod unique;
 mod waits;

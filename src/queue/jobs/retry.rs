@@ -167,6 +167,7 @@ impl State {
         changes: &mut Vec<Change>,
     ) {
         self.spare(number, changes);
+        self.set_suspect(number, false, changes);
         self.unread_set_of(number);
         if self.job_numbered(number).state() == JobState::Completed {
             self.start_over(number);

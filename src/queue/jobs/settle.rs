@@ -7,7 +7,10 @@ use crate::{
     Delay, Fail, Heartbeat, HeartbeatItem, HeartbeatItemStatus, HeartbeatResult, JobId, JobNumber,
     JobState, LeaseRef, OnDuplicate, QueueName, Rejection, Release, ReleaseWithDetails, Retry,
     SetLease, State, Version,
-    jobs::idempotency::{LeaseHolderCall, NewOrRepeatedCall},
+    jobs::{
+        idempotency::{LeaseHolderCall, NewOrRepeatedCall},
+        suspects::Loss,
+    },
     model::{
         backoff,
         job::{AttemptFlags, AttemptOutcome, EndState, Job, Phase},
@@ -61,6 +64,7 @@ impl State {
                 (job.number, job.state())
             }
             _ if self.ended_as(&beat.holding) == Some(AttemptEnd::Cancelled) => {
+                self.extend_cancelled_run(&beat.holding, beat.lease_ms);
                 return HeartbeatItemStatus::CancelRequested;
             }
             _ => return HeartbeatItemStatus::Lost,
@@ -112,6 +116,7 @@ impl State {
         modes: &[Option<OnDuplicate>],
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
+        self.note_report(&complete.holding, changes);
         let verb = LeaseHolderCall::Complete(complete.then.len());
         let number = match self.judge(&complete.holding, verb)? {
             NewOrRepeatedCall::Due(number) => number,
@@ -145,6 +150,7 @@ impl State {
         fail: &Fail,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
+        self.note_report(&fail.holding, changes);
         let number = match self.judge(&fail.holding, LeaseHolderCall::Fail)? {
             NewOrRepeatedCall::Due(number) => number,
             NewOrRepeatedCall::Repeated(reply) => return Ok(reply),
@@ -168,14 +174,18 @@ impl State {
                 backoff::wait_ms(&job.attributes.backoff, &job.id, job.attempts_used)
             }
         };
+
+        let is_crash = matches!(fail.retry, Retry::WorkerGone | Retry::Interrupted);
+        let Loss { wait_ms, error } = if is_crash && self.version >= Version::TENTH {
+            self.judge_loss(number, &fate, fail.error.clone(), changes)
+        } else {
+            self.set_suspect(number, false, changes);
+            Loss { wait_ms, error: fail.error.clone() }
+        };
+
         let goes_on = !matches!(fate, RetryDecision::Fails | RetryDecision::IsSuperseded);
         let run_at = goes_on.then(|| self.wall.after(wait_ms));
-        let ended = AttemptOutcome {
-            how: AttemptEnd::Failed,
-            at: self.wall,
-            error: fail.error.clone(),
-            run_at,
-        };
+        let ended = AttemptOutcome { how: AttemptEnd::Failed, at: self.wall, error, run_at };
         self.end_without_success(number, ended, (fate, wait_ms), changes);
         Ok(match run_at {
             Some(run_at) => CommandReply::Retrying { once: CallEffect::First, run_at },
@@ -247,6 +257,7 @@ impl State {
     ) -> Result<CommandReply, Rejection> {
         let ReleaseWithDetails { release: Release { holding, delay_ms }, reason, is_unstarted } =
             release;
+        self.note_report(&holding, changes);
         let number = match self.judge(&holding, LeaseHolderCall::Release)? {
             NewOrRepeatedCall::Due(number) => number,
             NewOrRepeatedCall::Repeated(reply) => return Ok(reply),
@@ -283,6 +294,9 @@ impl State {
                 delay_ms.max(backoff_ms).max(not_before.0.saturating_sub(self.promised_clock().0)),
             ))
         };
+        if !is_unstarted {
+            self.set_suspect(number, false, changes);
+        }
         self.transition(number, changes, |job| {
             job.end_attempt(ended);
             job.attempts_used -= 1;
@@ -364,6 +378,7 @@ impl State {
     }
 
     pub(crate) fn cancel_job(&mut self, number: JobNumber, changes: &mut Vec<Change>) {
+        self.note_cancelled_run(number);
         let ended = AttemptOutcome::plainly(AttemptEnd::Cancelled, self.wall);
         let phase = self.ending(EndState::Cancelled);
         self.transition(number, changes, |job| {

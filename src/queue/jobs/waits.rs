@@ -6,7 +6,7 @@ use crate::{
     CallEffect, Change, CommandReply, Delay, Job, JobId, JobNumber, JobState, Rejection, Release,
     ReleaseWithDetails, SavedRefusal, SavedState, Signal, State, Version, WAIT_TIMEOUT_MS_MAX,
     Wait, WaitStatus, WorkflowWait,
-    jobs::mailbox::signal_key,
+    jobs::{cancelled_runs::STOP_POLL_MS, mailbox::signal_key},
     model::{chain, job::AttemptFlags, saved::push},
     state::FoundJobOrTombstone,
 };
@@ -93,6 +93,9 @@ impl State {
             self.check_signal_limits(job, false, &job.workflow().messages[position].value)?;
         }
 
+        let is_over = deadline <= now || known.as_ref().is_some_and(|known| known.signal.is_some());
+        let stopping = set.filter(|set| is_over && self.has_running_descendants(*set));
+
         let mut status = WaitStatus::Waiting;
         self.edit_saved(number, |saved| {
             if let Some(call) = receive.filter(|_| takes_signals) {
@@ -113,19 +116,23 @@ impl State {
                 (wait.deadline, wait.is_sleep, wait.sequence) =
                     (Some(deadline), is_sleep, sequence);
             }
-            status = wait.status(now);
+            if stopping.is_none() {
+                status = wait.status(now);
+            }
             wait.is_read = status != WaitStatus::Waiting;
             if wait.is_read && workflow.is_some() {
                 wait.sequence = sequence;
             }
             if !wait.is_read && !keeps_lease {
-                (wait.released, saved.waiting) = (Some(holding.token), Some(position));
+                wait.released = Some(holding.token);
+                saved.waiting = stopping.is_none().then_some(position);
             }
         });
         if status == WaitStatus::Waiting && !keeps_lease {
             self.job_mut(number).flag_last_attempt(AttemptFlags::WAITED);
             let wake_in_ms = workflow.and_then(|it| it.wake_in_ms).unwrap_or(u64::MAX);
-            let delay_ms = wake_in_ms.clamp(1, deadline.0 - now.0);
+            let left_ms = if stopping.is_some() { STOP_POLL_MS } else { deadline.0 - now.0 };
+            let delay_ms = wake_in_ms.clamp(1, left_ms);
             let release = Release { holding: holding.clone(), delay_ms };
             self.release(
                 ReleaseWithDetails { release, reason: None, is_unstarted: false },
@@ -135,6 +142,13 @@ impl State {
             self.clear_stop(number);
         } else {
             self.rev.0 += 1;
+        }
+        if let Some(set) = stopping {
+            self.edit_set(set, |set| {
+                if set.counts.unfinished > 0 && !set.is_cancelling() {
+                    set.cancel();
+                }
+            });
         }
         if let Some(set) = set.filter(|_| status != WaitStatus::Waiting) {
             self.read_set(set, status);

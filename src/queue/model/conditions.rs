@@ -22,6 +22,9 @@ pub type Capacity = BTreeMap<Arc<str>, Resource>;
 /// checks each of them.
 pub const NEEDS_A_QUEUE_MAX: usize = 1000;
 
+/// The name of a suspect's hidden need. Users can't give it, and it sorts before all other names.
+pub(crate) const SUSPECT_NEED: &str = "";
+
 /// One requirement of a job.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Need {
@@ -54,7 +57,7 @@ pub struct Conditions {
 }
 
 /// A job's conditions and their current status. A snapshot stores them next to the job.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConditionState {
     /// All jobs with equal needs point to the same copy.
     pub(crate) needs: Arc<Needs>,
@@ -106,10 +109,12 @@ impl Conditions {
 }
 
 impl ConditionState {
-    /// Returns the conditions without their status.
+    /// Returns the conditions as the user gave them.
     pub(crate) fn conditions(&self) -> Conditions {
+        let mut needs = Needs::clone(&self.needs);
+        needs.remove(SUSPECT_NEED);
         Conditions {
-            needs: Needs::clone(&self.needs),
+            needs,
             depends_min: self.depends_min,
             run_max_ms: self.run_max_ms,
             share: self.share.clone(),
@@ -122,10 +127,16 @@ pub fn could_take(capacity: &Capacity, needs: &Needs) -> bool {
     FreeCapacity { capacity, taken: None }.is_enough_for(needs)
 }
 
+/// Whether a worker that has named no capacity can run a job with these needs.
+pub fn is_for_any_worker(needs: &Needs) -> bool {
+    needs.keys().all(|name| &**name == SUSPECT_NEED)
+}
+
 impl FreeCapacity<'_> {
     /// Whether the free capacity is enough for a job with these needs.
     pub(crate) fn is_enough_for(&self, needs: &Needs) -> bool {
         needs.iter().all(|(name, need)| match (need, self.capacity.get(name)) {
+            _ if &**name == SUSPECT_NEED => self.taken_of(name) == 0,
             (Need::Amount(amount), Some(Resource::Amount(has))) => {
                 self.taken_of(name).saturating_add(*amount) <= *has
             }

@@ -9,8 +9,8 @@ pub const LEASE_MS_DEFAULT: u64 = 30_000;
 pub const LEASE_MS_MIN: u64 = 100;
 /// The longest lease, ms (12 h). If a claim or heartbeat asks for a longer lease, it gets this one.
 pub const LEASE_MS_MAX: u64 = 43_200_000;
-/// The default number of attempts of a job.
-pub const MAX_ATTEMPTS_DEFAULT: u32 = 3;
+/// The default number of attempts of a job. With the default backoff, they last 84 minutes.
+pub const MAX_ATTEMPTS_DEFAULT: u32 = 25;
 /// The highest number of attempts that a job may have.
 pub const MAX_ATTEMPTS_MAX: u32 = 1000;
 /// The number of attempts of a job that only its age limits.
@@ -31,10 +31,6 @@ pub const JOBS_AT_ONCE: u32 = 300;
 pub const MADE_BYTES_MAX: usize = 8 << 20;
 /// The highest value of a limit that users can set: JSON represents higher numbers inexactly.
 pub const LIMIT_MAX: u64 = (1 << 53) - 1;
-/// How many dead letters stay after their retention, by default.
-pub const DEAD_LETTERS_MAX: u64 = 1_000_000;
-/// The total size of the dead letters that stay after their retention, by default, bytes.
-pub const DEAD_LETTER_BYTES_MAX: u64 = 256 << 20;
 /// The shortest retention of finished jobs, ms (5 min): calls may be repeated for this long.
 pub const RETENTION_MS_MIN: u64 = 300_000;
 /// The longest retention, ms (90 days).

@@ -46,6 +46,11 @@ impl WorkerId {
         Self(format!("{self}{MARK}{hash:0HASH_LEN$x}").into())
     }
 
+    /// Whether this is the name under which the SQS API claims. It stands for many consumers, whose leases expire by design.
+    pub(crate) fn is_sqs(&self) -> bool {
+        self.as_str().split(':').next() == Some("sqs")
+    }
+
     pub(crate) fn is_apart(&self) -> bool {
         self.split().1.is_some()
     }

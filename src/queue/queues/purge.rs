@@ -137,6 +137,7 @@ impl State {
         self.indexes.counts.clear(&job, index);
         let queue = job.attributes.queue.clone();
         drop(job); // It is not copied if nobody shares it.
+        self.note_cancelled_run(number);
         self.replace(number, changes, |job| end(job, ending));
         self.edit_purges(&queue, |purges, size| {
             purges[index].left -= 1;

@@ -3,9 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ATTEMPTS_UNLIMITED, Job, JobState, LeaseRef, MAX_ATTEMPTS_DEFAULT, MAX_ATTEMPTS_MAX, Patch,
-    QueueName, Rejection, SetQueue, State, Version, model::job::AttemptFlags,
-    queues::queue::check_range, state::FoundJobOrTombstone,
+    ATTEMPTS_UNLIMITED, Job, JobState, LeaseRef, MAX_ATTEMPTS_MAX, Patch, QueueName, Rejection,
+    SetQueue, State, Version, model::job::AttemptFlags, queues::queue::check_range,
+    state::FoundJobOrTombstone,
 };
 
 /// The lowest maximum age of jobs, ms.
@@ -159,7 +159,9 @@ impl State {
         let has_deadline = job.expires_at().is_some() || self.version < Version::SEVENTH;
         match job.attributes.max_attempts {
             _ if has_deadline && queue.retry_policy.max_age_ms.is_some() => ATTEMPTS_UNLIMITED,
-            ATTEMPTS_UNLIMITED => queue.settings.max_attempts.unwrap_or(MAX_ATTEMPTS_DEFAULT),
+            ATTEMPTS_UNLIMITED => {
+                queue.settings.max_attempts.unwrap_or(self.version.default_attempts())
+            }
             own => own,
         }
     }
@@ -168,7 +170,7 @@ impl State {
     pub(crate) fn step_attempts(&self, job: &Job) -> u32 {
         let most = self.queues[&job.attributes.queue].retry_policy.dead_letters_after;
         let limit = Some(self.attempt_limit(job)).filter(|limit| *limit != ATTEMPTS_UNLIMITED);
-        limit.unwrap_or(MAX_ATTEMPTS_DEFAULT).min(most.unwrap_or(u32::MAX))
+        limit.unwrap_or(self.version.default_attempts()).min(most.unwrap_or(u32::MAX))
     }
 
     /// The attempt limit that reads show: the job's own, if it has one. A job gets its deadline only when it becomes due, so

@@ -15,9 +15,9 @@ use std::{
 };
 
 use crate::{
-    AddedJob, ChildCounts, ChildRow, Claim, CommandReply, ConditionState, Edit, EditedField,
-    Family, GroupName, Job, JobId, KEY_BYTES_MAX, MergedAdd, MergedId, Need, Needs, Notes,
-    OperationRecord, QueueName, QueueRecord, Recurrence, RetainedResult, RetentionRecord,
+    AddedJob, CancelledRun, ChildCounts, ChildRow, Claim, CommandReply, ConditionState, Edit,
+    EditedField, Family, GroupName, Job, JobId, KEY_BYTES_MAX, MergedAdd, MergedId, Need, Needs,
+    Notes, OperationRecord, QueueName, QueueRecord, Recurrence, RetainedResult, RetentionRecord,
     RetryPolicy, SavedState, Schedule, ShareName, State, StepName, Stop, TokenRecord, Version,
     WorkerRecord, WorkflowState,
     index::{indexes::Indexes, ready::ShareKey},
@@ -95,6 +95,9 @@ const RETENTION: StateFootprint = size(0, 300);
 const REMAINS: StateFootprint = size(170, 41);
 /// With its entries in the indexes of sweeps and of open sets.
 const FAMILY: StateFootprint = size(230, 41);
+const CANCELLED_RUN: StateFootprint = size(350, 72);
+/// An ancestor or a line that a cancelled run holds.
+const HELD_NAME: StateFootprint = size(120, 17);
 const STOP: StateFootprint = size(150, 57);
 const CHILD_SET: StateFootprint = size(198, 108);
 const CHILD_ROW: StateFootprint = size(240, 68);
@@ -377,6 +380,16 @@ impl EstimateFootprint for Stop {
     fn weigh(&self) -> StateFootprint {
         let names = self.call.iter().chain([&self.missed]);
         STOP + texts(names.map(StepName::as_str))
+    }
+}
+
+impl EstimateFootprint for CancelledRun {
+    fn weigh(&self) -> StateFootprint {
+        let groups = self.lines.iter().map(|(group, _)| group.as_str());
+        let queues =
+            self.lines.iter().filter_map(|(_, queue)| queue.as_ref().map(QueueName::as_str));
+        let names = self.held_jobs().map(JobId::as_str).chain(groups).chain(queues);
+        CANCELLED_RUN + HELD_NAME * (self.ancestors.len() + self.lines.len()) + texts(names)
     }
 }
 

@@ -163,7 +163,7 @@ impl State {
             job: job.id.clone(),
             work_type: job.attributes.work_type.clone(),
             state: job.state(),
-            needs: job.needs().cloned().unwrap_or_default(),
+            needs: Arc::new(job.conditional().map(|it| it.conditions().needs).unwrap_or_default()),
             is_private: self.indexes.ready.is_private(&queue),
             ages: job.ages(),
             dead_letter_of: job.dead_letter_of().cloned(),
@@ -271,6 +271,9 @@ impl State {
     }
 
     fn group_of(&self, job: &Job) -> Option<WaitReason> {
+        if let Some(cancelled) = self.indexes.groups.cancelled_ahead_of(job) {
+            return Some(WaitReason::Group { job: cancelled.clone(), state: JobState::Cancelled });
+        }
         let first = self.job_numbered(self.indexes.groups.ahead_of(job)?);
         Some(WaitReason::Group { job: first.id.clone(), state: self.state_now(first) })
     }

@@ -344,7 +344,7 @@ impl Model {
                 .map(|_| NO_LIMIT)
                 .or(new.max_attempts)
                 .or(settings.max_attempts)
-                .unwrap_or(3),
+                .unwrap_or(self.default_attempts()),
             added_at: self.wall,
             expires_at: new.expires_in_ms.or(too_old_in).map(|ms| self.promised() + ms),
             phase: JobState::Scheduled,
@@ -380,6 +380,7 @@ impl Model {
             is_unsaved: false,
             waiting: None,
             stop: None,
+            is_suspect: false,
             lost_dependencies: Vec::new(),
         });
         self.added += 1;

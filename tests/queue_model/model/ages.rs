@@ -151,7 +151,7 @@ impl Model {
         if job.ages() && has_deadline && self.policy(&job.new.queue).max_age_ms.is_some() {
             NO_LIMIT
         } else if job.max_attempts == NO_LIMIT {
-            self.settings(&job.new.queue).max_attempts.unwrap_or(3)
+            self.settings(&job.new.queue).max_attempts.unwrap_or(self.default_attempts())
         } else {
             job.max_attempts
         }

@@ -103,7 +103,7 @@ impl Model {
     }
 
     /// The parent and the wait of a set that isn't dropped.
-    fn wait_of(&self, set: usize) -> (usize, WaitItem) {
+    pub(super) fn wait_of(&self, set: usize) -> (usize, WaitItem) {
         let at = self.numbered(self.sets[set].id.parent.0).unwrap();
         (at, self.jobs[at].wait_named(&self.sets[set].name))
     }

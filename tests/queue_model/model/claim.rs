@@ -21,7 +21,7 @@ impl Model {
             let new = &self.jobs[*at].new;
             let is_hidden = self.is_private(&new.queue) && !self.ignores(Rule::Private);
             queue.map_or(!is_hidden, |queue| *queue == new.queue)
-                && has_room(&self.jobs[*at].held_to.needs)
+                && has_room(&self.jobs[*at].needs())
                 && (claim.work_types.is_empty() || claim.work_types.contains(&new.work_type))
                 && self.is_ready(*at)
                 && self.is_open(&new.queue)
@@ -51,7 +51,7 @@ impl Model {
         let asks = (claim.queues.contains(&job.new.queue)
             || claim.queues.is_empty() && !self.is_private(&job.new.queue))
             && (claim.work_types.is_empty() || claim.work_types.contains(&job.new.work_type));
-        (asks && has_room(&job.held_to.needs)).then_some(at)
+        (asks && has_room(&job.needs())).then_some(at)
     }
 
     pub(super) fn first_for(
@@ -218,6 +218,7 @@ impl Model {
                 claim,
                 claimed_at,
                 started: false,
+                is_unstarted: false,
                 has_paused_share: false,
                 new_values: 0,
                 ended_by_wait: None,

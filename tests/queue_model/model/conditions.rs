@@ -34,6 +34,10 @@ impl Model {
         }
         for (name, need) in needs {
             let fits = match (need, capacity.get(name)) {
+                _ if name.is_empty() => {
+                    self.ignores(Rule::OneSuspectPerWorker)
+                        || !self.jobs.iter().filter(is_its).any(|job| job.is_suspect)
+                }
                 (Need::Kind(kind), Some(Resource::Kinds(kinds))) => kinds.contains(kind),
                 (Need::Amount(more), Some(Resource::Amount(has))) => {
                     let held = self.jobs.iter().filter(is_its);

@@ -120,7 +120,10 @@ impl Model {
         let Ok(at) = self.held(&beat.holding, Verb::Start) else {
             let end = self.spent(&beat.holding).and_then(|attempt| attempt.end);
             return match end.map(|end| end.how) {
-                Some(AttemptEnd::Cancelled) => (HeartbeatItemStatus::CancelRequested, None),
+                Some(AttemptEnd::Cancelled) => {
+                    self.extend_cancelled_run(&beat.holding, beat.lease_ms);
+                    (HeartbeatItemStatus::CancelRequested, None)
+                }
                 _ => (HeartbeatItemStatus::Lost, None),
             };
         };
@@ -149,6 +152,7 @@ impl Model {
         conditions: &[Conditions],
         modes: &Modes,
     ) -> Result<CommandReply, Rejection> {
+        self.note_report(&complete.holding);
         let at = match self.held(&complete.holding, Verb::Complete) {
             Ok(at) => at,
             Err(mut otherwise) => {
@@ -167,7 +171,7 @@ impl Model {
             let takes_place = matches!(sizes.collect::<Vec<_>>()[..], [size] if size <= job.new.payload.bytes.len())
                 && *queue == job.new.queue
                 && self.set_above(job).is_none();
-            if self.version >= 9 && !takes_place {
+            if self.version >= 9 && !self.follows_10(Rule::FollowUpsAlwaysFit) && !takes_place {
                 self.raised_room(queue, (1, 0), |limit, page| 2 * limit + page)?;
             }
         }
@@ -186,6 +190,7 @@ impl Model {
     }
 
     pub(super) fn fail(&mut self, fail: &Fail) -> Result<CommandReply, Rejection> {
+        self.note_report(&fail.holding);
         let at = match self.held(&fail.holding, Verb::Fail) {
             Ok(at) => at,
             Err(otherwise) => return otherwise,
@@ -213,9 +218,15 @@ impl Model {
             && self.is_free_attempt(at)
         {
             self.encounter("free interruption");
+            self.set_suspect(at, false);
             self.resume(at);
             Some(0)
+        } else if matches!(fail.retry, Retry::WorkerGone | Retry::Interrupted) && self.version >= 10
+        {
+            let wait = self.count_loss(at);
+            self.after_failure(at, Some(wait), may_move)
         } else {
+            self.set_suspect(at, false);
             self.after_failure(at, wait, may_move)
         };
         let Some(wait) = next else {
@@ -232,6 +243,7 @@ impl Model {
         reason: Option<Arc<str>>,
         is_unstarted: bool,
     ) -> Result<CommandReply, Rejection> {
+        self.note_report(&release.holding);
         let at = match self.held(&release.holding, Verb::Release) {
             Ok(at) => at,
             Err(otherwise) => return otherwise,
@@ -245,6 +257,10 @@ impl Model {
         let (backoff_ms, has_children) =
             self.page_backoff(at).filter(|_| is_snooze).unwrap_or_default();
         self.end_attempt(at, AttemptEnd::Released, reason);
+        self.jobs[at].attempts.last_mut().unwrap().is_unstarted = is_unstarted;
+        if !is_unstarted {
+            self.set_suspect(at, false);
+        }
         if is_snooze {
             self.snooze_steps(at, release.holding.token.0);
         }
@@ -357,6 +373,7 @@ impl Model {
     }
 
     pub(super) fn cancel_job(&mut self, at: usize) {
+        self.note_cancelled_run(at);
         if self.jobs[at].is_leased() {
             self.end_attempt(at, AttemptEnd::Cancelled, None);
         }

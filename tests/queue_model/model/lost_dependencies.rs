@@ -21,6 +21,9 @@ impl Model {
     /// For its dependents, a moved dead letter has failed, however it ends.
     pub(super) fn state_for_dependents(&self, id: &JobId) -> Option<JobState> {
         let (_, state) = self.known_or_moved(id)?;
+        if state.is_terminal() && self.may_still_run(id) {
+            return Some(JobState::Running);
+        }
         let has_moved = self.follows(Rule::LettersHaveFailed) && self.source_of(id).is_some();
         Some(if has_moved { JobState::Failed } else { state })
     }

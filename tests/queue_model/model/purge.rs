@@ -41,6 +41,7 @@ impl Model {
 
     pub(super) fn clear(&mut self, at: usize) {
         let Some(purge) = self.jobs[at].purge else { return };
+        self.note_cancelled_run(at);
         self.edit(at, |job| {
             job.phase = JobState::Cancelled;
             job.purge = None;

@@ -223,8 +223,8 @@ impl Model {
         let is_ready_there = |at: &usize| self.jobs[*at].new.queue == *queue && self.is_ready(*at);
         let mut ready = (0..self.jobs.len()).filter(is_ready_there);
         let is_for_some = |at: usize| {
-            let held_to = &self.jobs[at].held_to;
-            !held_to.needs.is_empty() || held_to.share.is_some()
+            let job = &self.jobs[at];
+            !job.needs().is_empty() || job.held_to.share.is_some()
         };
         if !self.lanes(queue).is_empty() && (self.is_private(queue) || ready.any(is_for_some)) {
             return self.changes.push(Change::Opened { queue: queue.clone() });

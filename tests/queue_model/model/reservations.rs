@@ -100,7 +100,7 @@ impl Model {
     /// A worker has ended a job that needed something.
     pub(super) fn note_free(&mut self, worker: &WorkerId) {
         let takes = |job: &super::Job| {
-            let mut needs = job.held_to.needs.values();
+            let mut needs = job.needs().into_values();
             leased(job.phase)
                 && job.attempts.last().unwrap().claim.worker == *worker
                 && needs.any(|need| matches!(need, Need::Amount(1..)))

@@ -131,6 +131,7 @@ impl Model {
             self.encounter("purged put back");
         }
         self.clear(at);
+        self.set_suspect(at, false);
         self.unread_set_above(at);
         if self.jobs[at].phase == JobState::Completed || self.ignores(Rule::RetriesResume) {
             self.jobs[at].saved.retain(|item| matches!(item, Item::Key(_)));

@@ -49,6 +49,7 @@ impl Model {
     pub(super) fn one_thing_due(&mut self) -> bool {
         self.one_deadline()
             || self.one_run_at()
+            || self.one_cancelled_run_over()
             || self.one_window_over()
             || self.one_share_time_over()
             || self.one_reservation_over()
@@ -187,10 +188,14 @@ impl Model {
     pub(super) fn lose(&mut self, at: usize, how: AttemptEnd) {
         self.end_attempt(at, how, None);
         if self.is_free_attempt(at) {
+            self.set_suspect(at, false);
             return self.resume(at);
         }
         self.jobs[at].lost += 1;
-        self.after_failure(at, Some(0), true);
+        let wait = self.count_loss(at);
+        let end = self.jobs[at].attempts.last_mut().unwrap().end.as_mut().unwrap();
+        end.run_at = (wait > 0).then_some(self.wall + wait);
+        self.after_failure(at, Some(wait), true);
     }
 
     /// (what has ended, who waits for it), the first by names and then by age.
@@ -214,7 +219,9 @@ impl Model {
 
     fn has_ended_and_is_cleared(&self, id: &JobId) -> bool {
         let is_uncleared = self.position_of(id).is_some_and(|at| self.jobs[at].purge.is_some());
-        !is_uncleared && self.known(id).is_some_and(|(_, state)| state.is_terminal())
+        !is_uncleared
+            && !self.may_still_run(id)
+            && self.known(id).is_some_and(|(_, state)| state.is_terminal())
     }
 
     pub(super) fn settle_one_dependent(&mut self, only_completed: bool) -> bool {
@@ -322,6 +329,8 @@ impl Model {
         let free_from = if self.graves_left() { 0 } else { self.graves[0].until };
         let burial = self.next_tombstone_at().map(|due| due.0.max(free_from));
         let of_jobs = self.next_deadline().map(|due| due.0.saturating_sub(self.made_up));
+        let of_jobs =
+            of_jobs.into_iter().chain(self.next_cancelled_run_over().map(|due| due.0)).min();
         let of_shares = self.next_share_time().map(|due| due.0);
         let of_windows =
             self.next_window_over().map(|due| due.0).into_iter().chain(of_shares).min();

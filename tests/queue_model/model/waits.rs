@@ -145,7 +145,22 @@ impl Model {
                 self.take_by_name(at, &mut wait)?;
             }
         }
-        let (status, deadline) = (self.status_of(&wait), wait.deadline.unwrap());
+        let (mut status, mut deadline) = (self.status_of(&wait), wait.deadline.unwrap());
+        let stopping = set.filter(|set| {
+            let set = &self.sets[*set];
+            let may_run = set.counts().unfinished > 0
+                || set.is_cancelling()
+                || self.has_cancelled_run(&holding.job);
+            status != WaitStatus::Waiting
+                && may_run
+                && self.follows_10(Rule::ParentsAwaitCancelledRuns)
+        });
+        if let Some(set) = stopping {
+            (status, deadline) = (WaitStatus::Waiting, now + 500);
+            if self.sets[set].counts().unfinished > 0 && !self.sets[set].is_cancelling() {
+                self.cancel_set(set, "timeout cancels children");
+            }
+        }
         let releases = status == WaitStatus::Waiting && !keeps_lease;
         wait.is_read = status != WaitStatus::Waiting;
         wait.released = releases.then_some(holding.token).or(wait.released);
@@ -172,7 +187,7 @@ impl Model {
             self.encounter_if(early.is_some(), "wait wakes early for a step");
             let delay_ms = early.map_or(deadline - now, |ms| ms.max(1));
             self.release(&Release { holding: holding.clone(), delay_ms }, None, false)?;
-            self.jobs[at].waiting = Some(name.clone());
+            self.jobs[at].waiting = stopping.is_none().then(|| name.clone());
             if self.follows_10(Rule::WaitsEndStops) {
                 self.end_stop(at, "stop ends with a wait");
             }

@@ -6,7 +6,7 @@ use crate::{
     Needs, WorkType,
     index::{bit_set::SparseBitSet, by_name::NameMap},
     model::{
-        conditions::FreeCapacity,
+        conditions::{FreeCapacity, is_for_any_worker},
         job::{ClaimOrderKey, Job},
     },
 };
@@ -38,10 +38,14 @@ impl LaneSet {
         room: &FreeCapacity<'_>,
     ) -> Option<ClaimOrderKey> {
         let plain = self.plain.first(types);
-        if self.by_needs.is_empty() || room.capacity.is_empty() {
+        if self.by_needs.is_empty() {
             return plain;
         }
-        let fitting = self.by_needs.iter().filter(|(needs, _)| room.is_enough_for(needs));
+
+        let has_capacity = !room.capacity.is_empty();
+        let rows =
+            self.by_needs.iter().take_while(|(needs, _)| has_capacity || is_for_any_worker(needs));
+        let fitting = rows.filter(|(needs, _)| room.is_enough_for(needs));
         fitting.filter_map(|(_, row)| row.first(types)).chain(plain).min()
     }
 
@@ -134,8 +138,10 @@ impl LaneSet {
         has_capacity: bool,
         (old, new): HeadChange,
     ) {
-        for (needs, lanes) in share.rows().take_while(|(needs, _)| has_capacity || needs.is_none())
-        {
+        let is_read = |needs: Option<&Arc<Needs>>| {
+            has_capacity || needs.is_none_or(|it| is_for_any_worker(it))
+        };
+        for (needs, lanes) in share.rows().take_while(|(needs, _)| is_read(*needs)) {
             let row = self.row_for(needs);
             replace(&mut row.heads, old, new);
             for work_type in types.iter().filter(|it| lanes.by_type.contains_key(*it)) {

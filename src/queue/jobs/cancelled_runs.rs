@@ -1,0 +1,156 @@
+//! Attempts whose jobs are cancelled, but whose handlers may still run (guarantees, S36). Since log version 10.
+//!
+//! The job is `cancelled` at once. Its group, its dependents, its ancestors and their dependents wait until the worker reports, or
+//! the lease ends.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    Change, ClockMs, JobId, JobNumber, LeaseRef, SetId, State, Token, Version,
+    index::{group::FifoKey, indexes::Indexes},
+    model::lease::Lease,
+    read::weight::EstimateFootprint,
+    state::FoundJobOrTombstone,
+};
+
+/// How long a parent is released while its cancelled descendants stop, ms.
+pub(super) const STOP_POLL_MS: u64 = 500;
+/// The most ancestors that wait for a cancelled run.
+const ANCESTORS_MAX: usize = 100;
+
+/// An attempt of a cancelled job that may still run. It doesn't refer to the job's record, which may change or leave meanwhile.
+/// Opaque to other crates.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CancelledRun {
+    pub(crate) job: JobId,
+    pub(crate) ancestors: Vec<JobId>,
+    /// The lines of the job's group.
+    pub(crate) lines: Vec<FifoKey>,
+    pub(crate) lease: Lease,
+    /// The end of the job's time limit.
+    pub(crate) ends_by: Option<ClockMs>,
+}
+
+impl CancelledRun {
+    /// The jobs whose dependents wait for this run.
+    pub(crate) fn held_jobs(&self) -> impl Iterator<Item = &JobId> {
+        std::iter::once(&self.job).chain(&self.ancestors)
+    }
+}
+
+impl Indexes {
+    pub(crate) fn enter_cancelled_run(&mut self, run: &CancelledRun) {
+        self.size += run.weigh();
+        self.cancelled_run_ends.insert((run.lease.deadline, run.lease.token));
+        run.held_jobs().for_each(|id| self.dependents.hold(id));
+        run.lines.iter().for_each(|line| self.groups.hold(line, &run.job));
+    }
+
+    fn leave_cancelled_run(&mut self, run: &CancelledRun) {
+        self.size -= run.weigh();
+        self.cancelled_run_ends.remove(&(run.lease.deadline, run.lease.token));
+        run.held_jobs().for_each(|id| self.dependents.unhold(id));
+        run.lines.iter().for_each(|line| self.groups.unhold(line));
+    }
+}
+
+impl State {
+    /// Records the run of a job that is about to be cancelled, if it has one. An SQS consumer never learns of a cancel.
+    pub(crate) fn note_cancelled_run(&mut self, number: JobNumber) {
+        let job = self.job_numbered(number);
+        let Some((lease, worker)) = job.lease().zip(job.holder()) else { return };
+        if self.version < Version::TENTH || lease.deadline <= self.clock || worker.is_sqs() {
+            return;
+        }
+
+        let parent_of = |child: &JobNumber| self.set_of_child(*child).map(|(set, _)| set.parent);
+        let ancestors = std::iter::successors(parent_of(&number), parent_of).take(ANCESTORS_MAX);
+        self.insert_cancelled_run(CancelledRun {
+            job: job.id.clone(),
+            ancestors: ancestors.map(|parent| self.job_numbered(parent).id.clone()).collect(),
+            lines: job.lines().collect(),
+            lease: *lease,
+            ends_by: job.conditional().and_then(|conditional| conditional.ends_by),
+        });
+    }
+
+    /// Returns `false` if a run has this token already.
+    pub(crate) fn insert_cancelled_run(&mut self, run: CancelledRun) -> bool {
+        self.indexes.enter_cancelled_run(&run);
+        self.cancelled_runs.insert(run.lease.token, run).is_none()
+    }
+
+    /// Whether this is the lease of a cancelled run that the caller can reach.
+    fn is_cancelled_run(&self, holding: &LeaseRef) -> bool {
+        let run = self.cancelled_runs.get(&holding.token);
+        run.is_some_and(|run| run.job == holding.job) && self.find(&holding.job).is_some()
+    }
+
+    /// A heartbeat shows that the handler still runs.
+    pub(super) fn extend_cancelled_run(&mut self, holding: &LeaseRef, lease_ms: Option<u64>) {
+        if !self.is_cancelled_run(holding) {
+            return;
+        }
+        let Some(CancelledRun { lease, ends_by, .. }) = self.cancelled_runs.get_mut(&holding.token)
+        else {
+            return;
+        };
+
+        self.indexes.cancelled_run_ends.remove(&(lease.deadline, lease.token));
+        lease.extend(self.clock, lease_ms);
+        lease.deadline = ends_by.map_or(lease.deadline, |end| lease.deadline.min(end));
+        self.indexes.cancelled_run_ends.insert((lease.deadline, lease.token));
+    }
+
+    /// A report shows that the handler has ended, although the report itself is rejected.
+    #[inline]
+    pub(super) fn note_report(&mut self, holding: &LeaseRef, changes: &mut Vec<Change>) {
+        if !self.cancelled_runs.is_empty() && self.is_cancelled_run(holding) {
+            self.end_cancelled_run(holding.token, changes);
+        }
+    }
+
+    /// When the first lease of a cancelled run ends.
+    pub(crate) fn next_cancelled_run_end(&self) -> Option<ClockMs> {
+        self.indexes.cancelled_run_ends.first().map(|(end, _)| *end)
+    }
+
+    /// Ends a cancelled run whose lease is over. `false` if there is none.
+    pub(super) fn expire_cancelled_run(&mut self, changes: &mut Vec<Change>) -> bool {
+        let due = self.indexes.cancelled_run_ends.first().filter(|(end, _)| *end <= self.clock);
+        let Some(&(_, token)) = due else { return false };
+        self.end_cancelled_run(token, changes);
+        true
+    }
+
+    fn end_cancelled_run(&mut self, token: Token, changes: &mut Vec<Change>) {
+        let Some(run) = self.cancelled_runs.remove(&token) else { return };
+        self.rev.0 += 1;
+        self.indexes.leave_cancelled_run(&run);
+
+        for id in run.held_jobs() {
+            let Some(FoundJobOrTombstone::Job(found)) = self.find_anywhere(id) else { continue };
+            // A purged job tells its dependents when it is cleared.
+            let stored = self.jobs.get(found.number).filter(|job| job.state().is_terminal());
+            if let Some(job) = stored {
+                self.indexes.dependents.on_end(job);
+            }
+        }
+
+        for line in &run.lines {
+            let head = self.indexes.groups.head_of(line);
+            self.follow_heads([None, None], [head, None], changes);
+        }
+    }
+
+    /// Whether a parent must not read the outcome of this set yet, because a descendant may still run.
+    pub(super) fn has_running_descendants(&self, id: SetId) -> bool {
+        let is_active =
+            self.child_set(id).is_some_and(|set| set.counts.unfinished > 0 || set.is_cancelling());
+        let is_held = self.indexes.dependents.is_held(&self.job_numbered(id.parent).id);
+        self.version >= Version::TENTH && (is_active || is_held)
+    }
+}
+
+#[cfg(test)]
+mod tests;

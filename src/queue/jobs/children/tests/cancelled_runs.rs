@@ -1,0 +1,52 @@
+//! Parents, and their callbacks, wait for the handlers of cancelled descendants.
+
+use super::*;
+
+/// A state in which `a` waits for its child `c0`, which waits for its running child `g0`.
+fn with_running_grandchild() -> (Fixture, Grant) {
+    let mut bench = waiting(1);
+    bench.run(Command::Switch(Version::TENTH)).unwrap();
+    let child = bench.claim_in("kids");
+    bench.gather(&child, "g", 1);
+    let grandchild = bench.claim_in("kids");
+    (bench, grandchild)
+}
+
+#[test]
+fn a_parent_learns_of_a_cancel_once_the_descendants_have_stopped() {
+    let (mut bench, grandchild) = with_running_grandchild();
+    bench.run(Command::Cancel(Cancel { job: id_of("c0") })).unwrap();
+    let parent = bench.claim_in("default");
+    assert_eq!(bench.waited(&parent, "c"), WaitStatus::Waiting);
+
+    bench.release(&grandchild).unwrap_err();
+    bench.pass(500);
+    let parent = bench.claim_in("default");
+    assert_eq!(bench.waited(&parent, "c"), WaitStatus::Signalled);
+}
+
+#[test]
+fn a_parent_learns_of_a_timeout_once_its_child_has_stopped() {
+    let (mut bench, parent) = holding();
+    bench.run(Command::Switch(Version::TENTH)).unwrap();
+    bench.added(of_holder(&parent, "c", 1, 0..1));
+    let child = bench.claim_in("kids");
+    bench.run(wait(&parent, "c", 0)).unwrap();
+    assert_eq!(bench.states(["a", "c0"]), [Scheduled, Cancelled]);
+
+    bench.complete(&child).unwrap_err();
+    bench.pass(500);
+    let parent = bench.claim_in("default");
+    assert_eq!(bench.waited(&parent, "c"), WaitStatus::TimedOut);
+}
+
+#[test]
+fn the_callback_of_a_cancelled_parent_waits_for_its_descendants() {
+    let (mut bench, grandchild) = with_running_grandchild();
+    bench.add(callback("cleanup", OnDependencyFailure::Run)).unwrap();
+    bench.run(cancel()).unwrap();
+    assert_eq!(bench.states(["a", "g0", "cleanup"]), [Cancelled, Cancelled, Blocked]);
+
+    bench.release(&grandchild).unwrap_err();
+    assert_eq!(bench.state_of("cleanup"), Pending);
+}
