@@ -136,7 +136,7 @@ groups:
         annotations:
           summary: A server of the queue is short of memory, so new jobs are refused.
           description: >-
-            `queue status` names the server and the ways out: cancel waiting jobs, give the server more memory, or remove it from
+            `queue status` names the server and the ways out: discard or cancel jobs, give the server more memory, or remove it from
             the cluster.
       - alert: QuorateFullSoon
         expr: min by (job, code) (queue_full_in_seconds) < 3600
@@ -197,7 +197,7 @@ groups:
         annotations:
           summary: The queue has deleted failed jobs in the last hour, because it retains too many. They can't be retried.
           description: >-
-            `queue errors` shows why jobs fail. Retry or discard them, or raise the limits with `queue dead-letters`.
+            `queue errors` shows why jobs fail. Retry or discard them, or raise or remove the limits with `queue dead-letters`.
       - alert: QuorateProblem
         # Every code that no rule above selects, including those of later releases.
         expr: >-

@@ -143,8 +143,8 @@ pub struct Problem {
     /// `payload_damaged`, `voter_lagging`, `memory_filling`, `disk_filling`, `overloaded`, `disk_slow`, `clock_off`,
     /// `leaders_lost`, `dns_failing`, `gossip_unreadable`, `gossip_blocked`,
     /// `token_expiring`, `settings_unusable`, `certificate_unusable`, `certificate_expiring`, `key_changing`,
-    /// `log_unverified`, `workflows_stopped`, `jobs_failing`, `queue_unattended`, `queue_misconfigured`, `schedule_late`,
-    /// `dead_letters` or `archive_off`. There may be more.
+    /// `log_unverified`, `workflows_stopped`, `jobs_failing`, `queue_unattended`, `queue_misconfigured`, `queue_overfull`,
+    /// `schedule_late`, `dead_letters` or `archive_off`. There may be more.
     pub code: String,
     /// `critical` when some requests of clients fail, otherwise `warning`.
     pub severity: String,

@@ -6,8 +6,10 @@ use serde::{Deserialize, Serialize};
 use super::{
     ApiError,
     fields::{Fields, missing},
+    queues::{is_kept, patch},
+    schema::Setting,
 };
-use crate::queue::{JobId, LIMIT_MAX, QueueName, RETRY_MAX, RequestId, Rev};
+use crate::queue::{JobId, LIMIT_MAX, Patch, QueueName, RETRY_MAX, RequestId, Rev};
 
 /// The default `limit` of a discard.
 const LIMIT_DEFAULT: u32 = 100;
@@ -92,17 +94,17 @@ pub struct DiscardResponse {
     pub rev: Rev,
 }
 
-/// `PUT /dead-letters`. Absent fields keep their values.
+/// `PUT /dead-letters`. Absent fields keep their values. `null` removes a limit.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct SetDeadLettersRequest {
     /// The maximum number of failed jobs to keep for longer than an hour.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(range(max = LIMIT_MAX))]
-    pub max_jobs: Option<u64>,
+    #[serde(skip_serializing_if = "is_kept", serialize_with = "patch")]
+    #[schemars(with = "Setting<u64>", extend("minimum" = 0, "maximum" = LIMIT_MAX))]
+    pub max_jobs: Patch<u64>,
     /// The maximum size of these failed jobs, in bytes: payloads, results and errors.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(range(max = LIMIT_MAX))]
-    pub max_bytes: Option<u64>,
+    #[serde(skip_serializing_if = "is_kept", serialize_with = "patch")]
+    #[schemars(with = "Setting<u64>", extend("minimum" = 0, "maximum" = LIMIT_MAX))]
+    pub max_bytes: Patch<u64>,
     /// Makes the call safe to retry.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request_id: Option<RequestId>,
@@ -113,8 +115,10 @@ impl SetDeadLettersRequest {
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
         let mut fields = Fields::of_body(body)?;
         let request = Self {
-            max_jobs: fields.integer("max_jobs", 0..=LIMIT_MAX)?,
-            max_bytes: fields.integer("max_bytes", 0..=LIMIT_MAX)?,
+            max_jobs: fields
+                .patch("max_jobs", |fields| fields.integer("max_jobs", 0..=LIMIT_MAX))?,
+            max_bytes: fields
+                .patch("max_bytes", |fields| fields.integer("max_bytes", 0..=LIMIT_MAX))?,
             request_id: fields.request_id()?,
         };
         fields.finish_of::<Self>().map(|()| request)
@@ -124,10 +128,10 @@ impl SetDeadLettersRequest {
 /// The response to `GET` and `PUT /dead-letters`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DeadLettersResponse {
-    /// The maximum number of failed jobs that are kept for longer than an hour.
-    pub max_jobs: u64,
-    /// The maximum size of these failed jobs, in bytes.
-    pub max_bytes: u64,
+    /// The maximum number of failed jobs that are kept for longer than an hour; `null`: no limit.
+    pub max_jobs: Option<u64>,
+    /// The maximum size of these failed jobs, in bytes; `null`: no limit.
+    pub max_bytes: Option<u64>,
     /// How many failed jobs are older than an hour.
     pub jobs: u64,
     /// Their size in bytes, mostly payloads, results and errors.

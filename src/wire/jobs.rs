@@ -60,7 +60,7 @@ pub struct AddRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<DurationMs>", extend("minimum" = LEASE_MS.start(), "maximum" = LEASE_MS.end()))]
     pub lease_ms: Option<u64>,
-    /// How many attempts the job has. Default: the queue's `max_attempts`, else 3.
+    /// How many attempts the job has. Default: the queue's `max_attempts`, else 25.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1000))]
     pub max_attempts: Option<u32>,

@@ -136,11 +136,14 @@ fn number(fields: &mut Fields<'_>, name: &str, most: u32) -> Result<Patch<u32>, 
     })
 }
 
-fn is_kept<T>(setting: &Patch<T>) -> bool {
+pub(super) fn is_kept<T>(setting: &Patch<T>) -> bool {
     matches!(setting, Patch::Keep)
 }
 
-fn patch<T: Serialize, S: Serializer>(setting: &Patch<T>, to: S) -> Result<S::Ok, S::Error> {
+pub(super) fn patch<T: Serialize, S: Serializer>(
+    setting: &Patch<T>,
+    to: S,
+) -> Result<S::Ok, S::Error> {
     match setting {
         Patch::Set(value) => value.serialize(to),
         Patch::Clear | Patch::Keep => to.serialize_none(),
@@ -284,7 +287,7 @@ pub struct Queue {
     pub max_bytes: Option<u64>,
     /// The default `lease_ms` of the queue's jobs; `null`: 30 s.
     pub default_lease_ms: Option<u64>,
-    /// The default `max_attempts` of the queue's jobs; `null`: 3.
+    /// The default `max_attempts` of the queue's jobs; `null`: 25.
     pub max_attempts: Option<u32>,
     /// How many jobs may run at once; `null`: no limit.
     pub max_leased: Option<u64>,

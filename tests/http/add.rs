@@ -25,12 +25,13 @@ async fn backoff_of(site: &TestNode, work: &Value) -> u64 {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_an_add_leaves_out_has_the_tables_default() {
     let site = TestNode::start().await;
+    site.until_upgraded().await;
     let added = site.add(json!({})).await;
     let job = site.job(added["work_id"].as_str().unwrap()).await;
     assert_eq!((&job["payload"], &job["tags"]), (&json!({}), &json!({})));
     assert_eq!((&job["queue"], &job["work_type"]), (&json!("default"), &json!("default")));
     assert_eq!((&job["priority"], &job["lease_ms"]), (&json!(50), &json!(30_000)));
-    assert_eq!((&job["max_attempts"], &job["state"]), (&json!(3), &json!("pending")));
+    assert_eq!((&job["max_attempts"], &job["state"]), (&json!(25), &json!("pending")));
     for absent in ["depends_on", "group", "run_at_ms"] {
         assert_eq!(job.get(absent), None, "{job}");
     }

@@ -170,6 +170,7 @@ async fn a_claim_may_be_a_query_and_is_repeated_under_its_id() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_answer_to_a_claim_has_the_contracts_fields() {
     let site = TestNode::start().await;
+    site.until_upgraded().await;
     let job = json!({"work_id": "j", "work_type": "t", "payload": {"a": 1}, "tags": {"k": "v"}});
     site.add(job).await;
     let mut claim = claim_with(&site, json!({})).await;
@@ -178,7 +179,7 @@ async fn the_answer_to_a_claim_has_the_contracts_fields() {
     let added_at = work.remove("added_at_ms").unwrap();
     assert!(left <= 30_000 && added_at.is_u64(), "{left} {added_at}");
     let expected = json!({"work_id": "j", "queue": "default", "work_type": "t", "priority": 50,
-        "payload": {"a": 1}, "attempt": 1, "max_attempts": 3, "token": 2, "lease_ms": 30_000,
+        "payload": {"a": 1}, "attempt": 1, "max_attempts": 25, "token": 2, "lease_ms": 30_000,
         "tags": {"k": "v"}});
     assert_eq!(claim, json!({"status": "claimed", "work": expected, "rev": 2}));
 }

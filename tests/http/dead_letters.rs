@@ -49,10 +49,14 @@ async fn how_many_dead_letters_stay_is_a_setting_of_the_cluster() {
     let site = site().await;
     let bounds = |shown: &Value| (shown["max_jobs"].clone(), shown["max_bytes"].clone());
     let before = site.get("/dead-letters").await.json();
-    assert_eq!(bounds(&before), (json!(1_000_000), json!(268_435_456)));
+    assert_eq!(bounds(&before), (Value::Null, Value::Null));
     let after = site.put("/dead-letters", r#"{"max_jobs":5}"#).await.json();
-    assert_eq!(bounds(&after), (json!(5), json!(268_435_456)));
+    assert_eq!(bounds(&after), (json!(5), Value::Null));
     assert_eq!(site.get("/dead-letters").await.json()["max_jobs"], 5);
+    let both = site.put("/dead-letters", r#"{"max_bytes":0}"#).await.json();
+    assert_eq!(bounds(&both), (json!(5), json!(0)));
+    let removed = site.put("/dead-letters", r#"{"max_jobs":null}"#).await.json();
+    assert_eq!(bounds(&removed), (Value::Null, json!(0)));
     let refused = site.put("/dead-letters", r#"{"max_jobs":-1}"#).await;
     assert_eq!(refused.failed(400, "invalid_argument")["field"], "max_jobs");
 }

@@ -193,6 +193,10 @@ async fn each_thing_that_happens_to_a_job_is_told_under_its_name() {
     site.call("/work/claim", claim).await;
     stream.expect("job_claimed").await;
     assert_eq!(stream.expect("job_lease_expired").await["end"], "expired");
+    // Without this release, the next loss would be the second in a row, and the job would back off.
+    site.settle("release", &site.claim().await, json!({})).await;
+    stream.expect("job_claimed").await;
+    stream.expect("job_released").await;
     let session = |number: u64| json!({"node_id": "agent", "session": number});
     site.call("/work/claim", session(1)).await;
     stream.expect("job_claimed").await;

@@ -48,6 +48,7 @@ mod retry;
 mod rules;
 mod rust_client;
 mod rust_tasks;
+mod safe_defaults;
 mod saved;
 mod schedules;
 mod schemas;

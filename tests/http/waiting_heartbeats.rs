@@ -256,7 +256,9 @@ async fn workers_that_go_together_keep_their_leases() {
 #[tokio::test(flavor = "multi_thread")]
 async fn workers_that_one_job_crashes_in_turn_are_no_storm() {
     let site = TestNode::start().await;
-    site.add(json!({"work_id": "a", "lease_ms": 3_600_000, "max_attempts": 4})).await;
+    let backoff = json!({"initial_ms": 1});
+    site.add(json!({"work_id": "a", "lease_ms": 3_600_000, "max_attempts": 4, "backoff": backoff}))
+        .await;
     for worker in ["w1", "w2", "w3", "w4"] {
         let _idle = attend_as(&site, worker, &[]).await;
         site.call("/work/claim", json!({"node_id": worker, "wait_ms": WAIT_MS})).await;

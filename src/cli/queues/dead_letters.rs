@@ -9,6 +9,7 @@ use crate::{
         session::Session,
     },
     client::Answer,
+    queue::{LIMIT_MAX, Patch},
     wire::{DeadLettersResponse, SetDeadLettersRequest},
 };
 
@@ -16,9 +17,10 @@ const EXAMPLES: &str = "\
 Examples:
   queue dead-letters
   queue dead-letters --max-jobs 5000000 --max-bytes 2147483648
+  queue dead-letters --max-jobs none
 
-Every failed job is kept for an hour. After that it counts here, and stays until you retry or
-discard it. Beyond a limit, the queue that uses most of it loses its oldest;
+A failed job stays until you retry or discard it, and counts here after an hour. There is no
+limit by default. Beyond a limit, the queue that uses most of it loses its oldest;
 `dropped` counts them.
 `queue count --state failed` counts all failed jobs. For dead-letter queues, see `queue set-queue`.";
 
@@ -27,11 +29,11 @@ discard it. Beyond a limit, the queue that uses most of it loses its oldest;
 #[command(after_help = EXAMPLES)]
 pub(crate) struct DeadLettersArgs {
     /// Keep at most this many jobs, in all queues together; 0 keeps none.
-    #[arg(long, value_name = "N")]
-    max_jobs: Option<u64>,
+    #[arg(long, value_name = "N|none", value_parser = limit)]
+    max_jobs: Option<Patch<u64>>,
     /// Keep at most this many bytes of payloads, results and errors.
-    #[arg(long, value_name = "BYTES")]
-    max_bytes: Option<u64>,
+    #[arg(long, value_name = "BYTES|none", value_parser = limit)]
+    max_bytes: Option<Patch<u64>>,
 }
 
 impl DeadLettersArgs {
@@ -40,21 +42,35 @@ impl DeadLettersArgs {
         let response = if max_jobs.is_none() && max_bytes.is_none() {
             session.client.dead_letters().await?
         } else {
-            let change = SetDeadLettersRequest { max_jobs, max_bytes, request_id: None };
+            let change = SetDeadLettersRequest {
+                max_jobs: max_jobs.unwrap_or(Patch::Keep),
+                max_bytes: max_bytes.unwrap_or(Patch::Keep),
+                request_id: None,
+            };
             session.client.set_dead_letters(change).await?
         };
         session.end(&report(&response), Exit::OK)
     }
 }
 
+/// Reads a number, or `none`, which removes the limit.
+fn limit(text: &str) -> Result<Patch<u64>, String> {
+    if text == "none" {
+        return Ok(Patch::Clear);
+    }
+    let number = text.parse::<u64>().ok().filter(|number| *number <= LIMIT_MAX);
+    number.map(Patch::Set).ok_or_else(|| format!("must be 0 to {LIMIT_MAX}, or `none`"))
+}
+
 fn report(response: &Answer<DeadLettersResponse>) -> CommandOutput {
     let DeadLettersResponse { max_jobs, max_bytes, jobs, bytes, dropped, .. } = response.value;
+    let shown = |limit: Option<u64>| limit.map_or_else(|| "none".to_owned(), |it| it.to_string());
     let pairs = [
-        ("jobs", jobs),
-        ("max_jobs", max_jobs),
-        ("bytes", bytes),
-        ("max_bytes", max_bytes),
-        ("dropped", dropped),
+        ("jobs", jobs.to_string()),
+        ("max_jobs", shown(max_jobs)),
+        ("bytes", bytes.to_string()),
+        ("max_bytes", shown(max_bytes)),
+        ("dropped", dropped.to_string()),
     ];
     CommandOutput {
         json: response.body.clone(),
@@ -63,5 +79,18 @@ fn report(response: &Answer<DeadLettersResponse>) -> CommandOutput {
         table: Table::of_pairs(pairs.map(|(name, value)| {
             (if name == "jobs" { "jobs older than 1h" } else { name }, value.into())
         })),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_limit_is_a_number_or_none() {
+        assert_eq!([limit("0"), limit("none")], [Ok(Patch::Set(0)), Ok(Patch::Clear)]);
+        for text in ["", "-1", "9007199254740992"] {
+            assert!(limit(text).is_err(), "{text}");
+        }
     }
 }

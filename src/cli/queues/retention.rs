@@ -24,7 +24,7 @@ Examples:
 
 After the retention, a job's id is kept for as long again, but at most for an hour, so that a
 repeated add enqueues nothing. A shorter retention lets small servers sustain a higher rate.
-Failed jobs have their own limits: see `queue dead-letters`.";
+Failed jobs stay until you retry or discard them: see `queue dead-letters`.";
 
 /// Show or change how long finished jobs and their ids are kept.
 #[derive(Debug, Args)]

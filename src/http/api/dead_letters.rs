@@ -7,7 +7,7 @@ use crate::{
     },
     node::Consistency,
     queue::{
-        Action, DeadLetterBounds, DeadLettersView, DiscardJobs, JobState, QueueName, Rev,
+        Action, DeadLettersView, DiscardJobs, JobState, LIMIT_MAX, Patch, QueueName, Rev,
         SetDeadLetterLimits, State,
     },
     wire::{
@@ -55,15 +55,28 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
 
 pub(super) async fn set(mut call: Call) -> Result<Reply, Failure> {
     let request = SetDeadLettersRequest::parse(&call.body_alone()?)?;
-    let bound = SetDeadLetterLimits { jobs_max: request.max_jobs, bytes_max: request.max_bytes };
+    let bound = SetDeadLetterLimits {
+        jobs_max: new_limit(request.max_jobs),
+        bytes_max: new_limit(request.max_bytes),
+    };
     call.operate(request.request_id, Action::BoundDeadLetters(bound)).await?;
     let seen = State::dead_letters;
     let view = call.server.handle.read(Consistency::Linearizable, call.hold, seen).await?;
     Ok(Reply::ok(&response(view.value, view.rev)).at(view.rev))
 }
 
+/// A limit as the log has it. `None` keeps the current limit.
+fn new_limit(setting: Patch<u64>) -> Option<u64> {
+    match setting {
+        Patch::Keep => None,
+        Patch::Clear => Some(LIMIT_MAX),
+        Patch::Set(limit) => Some(limit),
+    }
+}
+
 fn response(view: DeadLettersView, rev: Rev) -> DeadLettersResponse {
     let DeadLettersView { bounds, jobs, bytes, dropped } = view;
-    let DeadLetterBounds { jobs_max: max_jobs, bytes_max: max_bytes } = bounds;
+    let shown = |limit: u64| (limit != LIMIT_MAX).then_some(limit);
+    let (max_jobs, max_bytes) = (shown(bounds.jobs_max), shown(bounds.bytes_max));
     DeadLettersResponse { max_jobs, max_bytes, jobs, bytes, dropped, rev }
 }

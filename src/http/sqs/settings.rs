@@ -31,12 +31,12 @@ pub(super) const ATTRIBUTE: &str = "sqs:";
 pub(super) const TAG: &str = "tag:";
 /// The note that changes with each purge. It is a part of each key, so that earlier deduplication ids no longer count.
 pub(super) const SINCE: &str = "since";
-/// The note of a native queue for which a `CreateQueue` has succeeded. Its callers expect a message to outlast three receives.
+/// The note of a native queue for which a `CreateQueue` has succeeded. Its callers expect a message to outlast the default attempt limit.
 pub(super) const ADOPTED: &str = "adopted";
 /// The note with the redrive policy as it was set, if that differs from the text that the settings give.
 const REDRIVE: &str = "redrive";
 
-/// Whether nothing but the default of three attempts would end the retries of a queue's messages before its redrive policy.
+/// Whether nothing but the default attempt limit would end the retries of a queue's messages before its redrive policy.
 pub(super) fn has_default_attempts(queue: &QueueView) -> bool {
     let policy = &queue.retry_policy;
     queue.settings.max_attempts.is_none()

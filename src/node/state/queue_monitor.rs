@@ -113,6 +113,14 @@ impl QueueMonitor {
 pub(crate) struct QueueActivity {
     /// The number of pending jobs.
     pub(crate) pending: u64,
+    /// The number of unfinished jobs.
+    pub(crate) unfinished: u64,
+    /// The size of their payloads, bytes.
+    pub(crate) bytes: u64,
+    /// The queue's limit of unfinished jobs.
+    pub(crate) max_jobs: Option<u64>,
+    /// The queue's limit of their payloads, bytes.
+    pub(crate) max_bytes: Option<u64>,
     /// While the queue stands still: the time since which a claim would have got a job, and none was leased.
     pub(crate) oldest: Option<WallMs>,
     /// The last check at which the queue was served, or its pending jobs were held back.
@@ -147,8 +155,13 @@ impl QueueActivity {
         let failed = count(JobState::Failed);
         let has_grown = self.still_since.is_some() && pending > self.pending;
         let grew_at = if has_grown { Some(now) } else { self.grew_at }.filter(|_| is_still);
+        let unfinished = view.totals.by_status.iter().filter(|(state, _)| !state.is_terminal());
         Self {
             pending,
+            unfinished: unfinished.map(|(_, jobs)| jobs).sum(),
+            bytes: view.bytes,
+            max_jobs: view.settings.max_jobs,
+            max_bytes: view.settings.max_bytes,
             oldest,
             busy_at,
             is_private: view.placement.is_private,

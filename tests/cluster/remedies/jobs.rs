@@ -70,3 +70,13 @@ pub(super) fn a_dead_letter_queue_is_restored() {
         closed.await_cleared("queue_misconfigured");
     }
 }
+
+pub(super) fn an_overfull_queue_gets_a_higher_limit() {
+    let closed = start(1);
+    closed
+        .run(0, "yes '{}' | head -n 1003 > jobs.jsonl; queue add --queue=-mail --file jobs.jsonl");
+    closed.run(0, "queue set-queue --max-jobs 1 -- -mail");
+    let [raise] = closed.remedy(0, "queue_overfull", "raise");
+    closed.run(0, &raise.replace("--max-jobs N", "--max-jobs 2000"));
+    closed.await_cleared("queue_overfull");
+}

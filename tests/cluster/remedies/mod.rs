@@ -42,6 +42,7 @@ remedies!(ProblemCode {
     ProblemCode::JobsFailing => jobs::a_failing_queue_is_paused_and_resumed;
     ProblemCode::DeadLetters => jobs::dead_letters_are_retried_or_discarded;
     ProblemCode::QueueMisconfigured => jobs::a_dead_letter_queue_is_restored;
+    ProblemCode::QueueOverfull => jobs::an_overfull_queue_gets_a_higher_limit;
     ProblemCode::QueueUnattended | ProblemCode::ScheduleLate => jobs::a_full_queue_gets_a_worker;
 } others {
     ProblemCode::VoterLagging => "see LagReason";

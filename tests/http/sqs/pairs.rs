@@ -158,7 +158,7 @@ async fn a_job_that_has_lost_its_deadline_has_the_attempts_of_its_queue() {
     it.set("q", json!({"max_age_ms": null})).await;
     it.skip(600).await;
     it.set("q", json!({"max_age_ms": "5m"})).await;
-    assert_eq!(it.fail_all().await, 3);
+    assert_eq!(it.fail_all().await, 25);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -337,7 +337,7 @@ async fn create_queue_gives_the_messages_of_a_native_queue_more_attempts() {
     it.add("native", json!({})).await;
     assert_eq!(
         json!([it.take("q").await["max_attempts"], it.take("q").await["max_attempts"]]),
-        json!([1000, 3])
+        json!([1000, 25])
     );
     it.create("default", json!({})).await;
     eventually("both are reported", async || {
@@ -494,7 +494,7 @@ async fn a_merged_attempt_limit_does_not_replace_the_maximum_age() {
     let it = SqsServer::of(json!({"max_age_ms": "1d"})).await;
     it.add("a", json!({"unique": "k"})).await;
     it.add("b", json!({"unique": "k", "max_attempts": 50})).await;
-    for _ in 0..4 {
+    for _ in 0..26 {
         assert_eq!(it.end_next("q", "fail", json!({"retry_in_ms": 0})).await["status"], "retrying");
     }
 }

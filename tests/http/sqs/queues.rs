@@ -170,7 +170,7 @@ async fn a_dead_letter_keeps_its_tags_and_comes_back_with_a_limit() {
     site.add(json!({"queue": "q", "work_id": "j", "tags": {"schedule": "poll", "own": "stays"}}))
         .await;
     for _ in 0..2 {
-        for _ in 0..3 {
+        for _ in 0..25 {
             site.settle("fail", &site.claim().await, json!({"retry_in_ms": 0})).await;
         }
         let job = site.job("j").await;

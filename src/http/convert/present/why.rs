@@ -156,6 +156,12 @@ fn explain(
             }
             reason(WhyCode::Blocked, text)
         }
+        WaitReason::Group { job, state: JobState::Cancelled } => reason(
+            WhyCode::Group,
+            format!(
+                "job {job} of the same group was cancelled, but may still run; the group continues when its worker has stopped it, or its lease ends"
+            ),
+        ),
         WaitReason::Group { job, state } => {
             let state = state.as_str();
             reason(

@@ -163,7 +163,9 @@ impl Growth {
             ("Other files", String::new(), "Delete other files from that disk".to_owned())
         } else if new_failed > new_unfinished {
             let errors = RemedyCommand::on("errors", queue);
-            let remedy = format!("Find out why jobs fail ({errors}), and retry or discard them");
+            let discard = RemedyCommand::new("discard").option("--queue", queue).flag("--all");
+            let remedy =
+                format!("Find out why jobs fail ({errors}), and retry or discard them ({discard})");
             ("Failed jobs", format!(" The cluster has {}.", count(failed, "failed job")), remedy)
         } else if new_unfinished > 0 {
             let limit = RemedyCommand::on("set-queue", queue).flag("--max-jobs N");

@@ -76,7 +76,8 @@ fn disk(seen: &Observations, voter: &VoterStatus) -> Option<Problem> {
         Some(bytes) if bytes > shortage.room.total_bytes / 3 => {
             format!("{FORGET_IDS}, or enlarge the disk.")
         }
-        _ => shortage.remedy(),
+        _ if shortage.room.is_crowded() => shortage.remedy(),
+        _ => with_failed_jobs(seen, shortage.remedy()),
     };
     let problem = Problem::new(ProblemCode::DiskShort, severity, label, &headline, text, remedy);
     let is_cause = |pins: &&PinnedJobs| {
@@ -90,6 +91,19 @@ fn disk(seen: &Observations, voter: &VoterStatus) -> Option<Problem> {
         }
         None => problem,
     })
+}
+
+/// Puts a discard before the usual remedy if failed jobs outnumber unfinished jobs. Neither workers nor a purge remove them.
+fn with_failed_jobs(seen: &Observations, remedy: String) -> String {
+    let failed: u64 = seen.queues.iter().map(|(_, queue)| queue.failed).sum();
+    let unfinished: u64 = seen.queues.iter().map(|(_, queue)| queue.unfinished).sum();
+    let largest = seen.queues.iter().max_by_key(|(_, queue)| queue.failed);
+    let is_cause = failed > unfinished && seen.dominant_id_bytes.is_none();
+    let Some((name, _)) = largest.filter(|_| is_cause) else { return remedy };
+
+    let discard = RemedyCommand::new("discard").option("--queue", name).flag("--all");
+    let jobs = count(failed, "failed job");
+    format!("The cluster keeps {jobs}: discard those that you won't retry ({discard}). {remedy}")
 }
 
 /// Names the job that causes a shortage. The usual remedies would miss it, because it may be the only job of its queue.
@@ -164,7 +178,7 @@ fn memory(seen: &Observations, voter: &VoterStatus) -> Option<Problem> {
     let (code, severity) = (ProblemCode::MemoryShort, Severity::Critical);
     let headline = format!("{} is short of memory, so new jobs are refused", short(&voter.label));
     let remedy = if seen.leader.is_some() {
-        shortage.remedy()
+        with_failed_jobs(seen, shortage.remedy())
     } else {
         format!("Give {} more memory.", voter.label)
     };
@@ -285,7 +299,8 @@ mod tests {
     use crate::node::{
         DiskShortage,
         peers::{LowMemory, MemorySeverity, VoterDiskAndClock, VoterDiskSpace},
-        state::{ArchiveStatus, DiskFootprint},
+        samples::queue,
+        state::{ArchiveStatus, DiskFootprint, QueueActivity},
     };
 
     fn texts(seen: &Observations) -> Vec<(Severity, String)> {
@@ -355,6 +370,24 @@ mod tests {
         let [problem] = &troubles(&alone)[..] else { panic!("one") };
         assert!(problem.text.starts_with("n1's machine has only 9.0 MB"), "{}", problem.text);
         assert!(!problem.mend.contains("remove-voter"), "{}", problem.mend);
+    }
+
+    #[test]
+    fn a_shortage_advises_a_discard_only_if_most_jobs_have_failed() {
+        let mut seen = seen_by("n1", ["n1"]);
+        seen.voters[0].memory_lack = Some(LowMemory {
+            used_bytes: 512 << 20,
+            max_bytes: 490 << 20,
+            available_bytes: None,
+            degree: MemorySeverity::Short,
+        });
+        for (failed, is_advised) in [(10, false), (11, true)] {
+            let activity = QueueActivity { failed, unfinished: 10, ..QueueActivity::default() };
+            seen.queues = vec![(queue("mail"), activity)];
+            let [problem] = &troubles(&seen)[..] else { panic!("one") };
+            let names_discard = problem.mend.contains("`queue discard --queue mail --all`");
+            assert_eq!(names_discard, is_advised, "{}", problem.mend);
+        }
     }
 
     #[test]

@@ -11,6 +11,7 @@ mod filling;
 mod gossip;
 mod machines;
 mod observations;
+mod overfull;
 mod overview;
 mod problem;
 mod queue_settings;

@@ -103,6 +103,7 @@ codes! {
     JobsFailing "jobs_failing" "The jobs of a queue keep failing.";
     QueueUnattended "queue_unattended" "No worker takes the jobs of a queue.";
     QueueMisconfigured "queue_misconfigured" "The settings of a queue keep its jobs from their workers or their dead-letter queue.";
+    QueueOverfull "queue_overfull" "A queue is far above its size limit.";
     ScheduleLate "schedule_late" "A schedule can't add its job.";
     DeadLetters "dead_letters" "Failed jobs wait until you retry or discard them.";
     ArchiveOff "archive_off" "The archive of finished jobs is off because of a fault.";

@@ -13,7 +13,7 @@ use crate::{
         basics::RemedyCommand,
         state::{MissingTask, QueueActivity, QueueAttemptFailureStreak},
     },
-    queue::{DeadLettersView, QueueName, WallMs},
+    queue::{DeadLettersView, LIMIT_MAX, QueueName, WallMs},
 };
 
 /// This many failed attempts without a success suggest a broken worker, not broken jobs.
@@ -36,6 +36,7 @@ pub(super) fn troubles(seen: &Observations) -> Vec<Problem> {
         missing_tasks(seen),
         unattended(seen),
         super::queue_settings::troubles(seen),
+        super::overfull::troubles(seen),
         late(seen),
         letters,
     ]
@@ -51,15 +52,22 @@ fn letters_dropped(seen: &Observations) -> Vec<Problem> {
     if !is_near(jobs, bounds.jobs_max) && !is_near(used, bounds.bytes_max) {
         return vec![];
     }
-    let (used, room) = (bytes(used), bytes(bounds.bytes_max));
+
+    let jobs = match bounds.jobs_max {
+        LIMIT_MAX => jobs.to_string(),
+        limit => format!("{jobs} of {limit}"),
+    };
+    let size = match bounds.bytes_max {
+        LIMIT_MAX => bytes(used),
+        limit => format!("{} of {}", bytes(used), bytes(limit)),
+    };
     vec![Problem::new(
         ProblemCode::DeadLetters,
         Severity::Warning,
         "",
         "The failed jobs are at their limit, or close to it",
         format!(
-            "Failed jobs older than an hour: {jobs} of {} kept ({used} of {room}). Beyond that the oldest are deleted; {dropped} so far.",
-            bounds.jobs_max
+            "Failed jobs older than an hour: {jobs} kept ({size}). Beyond that the oldest are deleted; {dropped} so far."
         ),
         "`queue discard --queue QUEUE --all` deletes those of a queue. `queue dead-letters` shows the limits, and its options change them."
             .to_owned(),
@@ -302,6 +310,18 @@ mod tests {
         };
         let expected = "Failed jobs older than an hour: 90 of 100 kept (1.0 MB of 2.0 MB). Beyond that the oldest are deleted; 3 so far.";
         assert_eq!([with(90, 100), with(89, 100)], [vec![expected.to_owned()], vec![]]);
+    }
+
+    #[test]
+    fn only_the_limits_that_are_set_for_dead_letters_are_reported() {
+        let with = |jobs_max, bytes_max| {
+            let bounds = DeadLetterBounds { jobs_max, bytes_max };
+            let letters = DeadLettersView { bounds, jobs: 90, bytes: 1 << 20, dropped: 0 };
+            texts(&Observations { dead_letters: Some(letters), ..seen_by("n1", ["n1"]) }).concat()
+        };
+        assert_eq!(with(LIMIT_MAX, LIMIT_MAX), "");
+        assert!(with(100, LIMIT_MAX).contains(": 90 of 100 kept (1.0 MB)."));
+        assert!(with(LIMIT_MAX, 1 << 20).contains(": 90 kept (1.0 MB of 1.0 MB)."));
     }
 
     #[test]
