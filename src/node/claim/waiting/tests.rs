@@ -119,7 +119,7 @@ fn a_line_that_is_left_holds_nothing() {
     drop(place);
     let line = waiting.lock();
     assert!(line.waiting.is_empty() && line.by_key.is_empty() && line.woken.is_empty());
-    assert!(line.with_capacity_by_key.is_empty() && line.with_capacity_by_worker.is_empty());
+    assert!(line.with_capacity_by_key.is_empty() && line.by_worker.is_empty());
     assert_eq!(line.keys, 0);
 }
 
