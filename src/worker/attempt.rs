@@ -31,7 +31,7 @@ use super::{
 use crate::{
     client::{Client, ClientError, Lease, Lost, known_hosts_variable},
     queue::{AttemptEnd, StepName},
-    wire::{ClaimRequest, GrantedWork, SavedQuery, StartRequest, Work},
+    wire::{ClaimRequest, Code, GrantedWork, SavedQuery, StartRequest, Work},
 };
 
 /// How long a command may take to end after its lease is lost. It is short, because another worker may already run the
@@ -278,23 +278,38 @@ impl AttemptContext {
 
     /// Ends an attempt whose work was stopped: because the job is lost, or with `None` because the worker ends.
     async fn on_stopped(&self, why: Option<Lost>, is_unstarted: bool) -> HostHealthVerdict {
+        let Some(why) = why else {
+            self.settle(self.interruption(is_unstarted), None, SHUTDOWN_GRACE).await;
+            return HostHealthVerdict::Nothing;
+        };
+
         let query = SavedQuery { token: Some(self.work.token), ..SavedQuery::default() };
-        if why == Some(Lost::Taken)
+        let mut is_stale = matches!(self.lease.is_lost(), Some(Lost::Cancelled | Lost::Taken));
+        if why == Lost::Taken
             && let Ok(Err(refusal)) =
                 timeout(ENDED_AS_TIMEOUT, self.client.saved(&self.work.work_id, &query)).await
-            && let Some(event) = self.own_end(&refusal)
         {
-            self.observe(&event);
-            return HostHealthVerdict::Worked { next: None };
+            if let Some(event) = self.own_end(&refusal) {
+                self.observe(&event);
+                return HostHealthVerdict::Worked { next: None };
+            }
+            is_stale |= matches!(refusal, ClientError::Api(it) if it.code == Code::StaleToken);
         }
-        if let Some(why) = why {
-            self.observe(&WorkerEvent::LeaseLost { work: Arc::clone(&self.work), why });
-        } else {
-            let why = "the worker is stopping".to_owned();
-            let release = Settlement::Release { delay: Duration::ZERO, why, is_unstarted };
-            self.settle(release, None, SHUTDOWN_GRACE).await;
+
+        self.observe(&WorkerEvent::LeaseLost { work: Arc::clone(&self.work), why });
+        if is_stale {
+            Box::pin(self.lease.confirm_stop()).await;
         }
         HostHealthVerdict::Nothing
+    }
+
+    /// The settlement of a job that the worker's shutdown has stopped. A job with a single attempt must not run twice.
+    fn interruption(&self, is_unstarted: bool) -> Settlement {
+        if self.work.max_attempts == 1 && !is_unstarted {
+            return Settlement::fail("the worker was stopping".to_owned());
+        }
+        let why = "the worker is stopping".to_owned();
+        Settlement::Release { delay: Duration::ZERO, why, is_unstarted }
     }
 
     fn start(

@@ -322,13 +322,13 @@ fn connections_are_kept_and_a_closed_one_costs_no_attempt() {
 #[ignore = "slow"]
 fn a_cancelled_job_and_a_second_signal_drop_the_request() {
     let (user, _server, receiver, worker) = site(|_| Reply::silence(), &["--post-timeout", "1h"]);
-    add(&user, "a", &[]);
+    add(&user, "a", &["--group", "g", "--lease", "1h"]);
     let request = &receiver.requests_for("a")[0];
     assert!(until(TIMEOUT, || get(&user, "a")["state"] == "running"));
     user.queue(&["cancel", "a"]).with_code(0);
     receiver.until_closed(request);
     says(&user, "job a was cancelled; its request was dropped");
-    add(&user, "b", &[]);
+    add(&user, "b", &["--group", "g"]);
     receiver.requests_for("b");
     signal(worker.child.as_ref().unwrap(), Signal::TERM);
     says(&user, "taking no new jobs");
@@ -525,7 +525,7 @@ fn jobs_behind_rejected_ones_are_delivered_under_a_low_rate_limit() {
         &[],
     );
     user.queue(&["set-queue", "default", "--share-rate", "1"]).with_code(0);
-    add_many(&user, "default", r#"{"payload": 404, "share": "a"}"#, 11);
+    add_many(&user, "default", r#"{"payload": 404, "share": "a", "max_attempts": 3}"#, 11);
     add(&user, "good", &["--share", "a"]);
     settled(&user, "good", "completed");
 }
@@ -554,7 +554,7 @@ fn the_failures_of_a_share_pause_only_that_share() {
         |request| Reply::of(if request.work["share"] == "gone" { 404 } else { 200 }, "", ""),
         &["--slots", "4"],
     );
-    let pair = "{\"payload\": 1, \"share\": \"gone\"}\n{\"payload\": 1, \"share\": \"well\"}";
+    let pair = "{\"payload\": 1, \"share\": \"gone\", \"max_attempts\": 3}\n{\"payload\": 1, \"share\": \"well\"}";
     add_many(&user, "default", pair, 150);
     assert!(until(TIMEOUT, || user.queue(&["shares", "default"]).with_code(0) == "gone"));
     assert!(until(TIMEOUT, || count(&user, "completed") == "150"));

@@ -511,6 +511,49 @@ fn a_cancelled_job_ends_its_command_and_the_worker_goes_on() {
 
 #[test]
 #[ignore = "slow"]
+fn the_next_job_of_a_group_starts_when_the_cancelled_command_has_ended() {
+    let site = Fixture::start();
+    for id in ["a", "b"] {
+        site.add(id, &["--group", "g", "--lease", "1h"]);
+    }
+    let script = format!(
+        "[ $QUEUE_WORK_ID = a ] || {{ kill -0 $(cat {}) && echo true || echo false; exit; }}
+        trap '' TERM; {}",
+        site.user.path("pid").display(),
+        site.long("pid")
+    );
+    let worker = site.worker(&["--no-gossip", "--slots", "2"], &script);
+    site.written("pid");
+    site.user.queue(&["cancel", "a"]).with_code(0);
+    assert_eq!(site.until("b", "completed")["result"], false, "the cancelled command still ran");
+    worker.terminate().with_code(0);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_drain_timeout_fails_a_job_with_one_attempt() {
+    let site = Fixture::start();
+    site.add("a", &["--max-attempts", "1"]);
+    let worker = site.worker(&["--no-gossip", "--drain", "1ms"], &site.long("pid"));
+    site.written("pid");
+    worker.terminate().with_code(0);
+    assert_eq!(site.until("a", "failed")["error"], "the worker was stopping");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_wait_shows_the_failed_attempts_of_its_job() {
+    let site = Fixture::start();
+    site.add("a", &[]);
+    let job = site.user.queue(&["claim", "--worker", "w"]).with_code(0);
+    site.user.queue(&["fail", &job, "--error", "no database", "--retry-in", "1h"]).with_code(0);
+    let said = site.user.queue(&["get", "a", "--wait=1500ms"]).stderr;
+    let warning = "warning: job a: attempt 1 of 25 failed: no database; the next is due in ";
+    assert_eq!(said.matches(warning).count(), 1, "{said}");
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_worker_that_slept_past_its_lease_ends_its_command_and_goes_on() {
     let site = Fixture::start();
     site.add("a", &["--lease", "3s"]);

@@ -75,7 +75,7 @@ async fn add(client: &Client, id: &str, payload: Value) {
     let backoff = Some(Backoff { initial_ms: 1, ..Default::default() });
     let job =
         AddRequest { work_id: Some(id.parse().unwrap()), backoff, lease_ms: Some(3_000), ..job };
-    client.add(job).await.unwrap();
+    client.add(AddRequest { max_attempts: Some(3), ..job }).await.unwrap();
 }
 
 /// The end of a job: its state, its result and its last error.
@@ -198,6 +198,46 @@ async fn a_time_limit_ends_the_attempt_and_frees_the_place() {
     };
     let worker = Worker::new(&client, ClaimRequest::new("w".parse().unwrap()));
     timeout(TIMEOUT, worker.run_until(function, both_end)).await.unwrap().unwrap();
+}
+
+// Situation: a job of a group is cancelled while its function blocks its thread. Claim: the group's next job starts when the function
+// has ended, and doesn't wait for the lease.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_next_job_of_a_group_starts_when_the_cancelled_function_has_ended() {
+    let site = TestNode::start().await;
+    site.until_upgraded().await;
+    for id in ["first", "next"] {
+        site.add(json!({"work_id": id, "payload": 1, "group": "g", "lease_ms": 3_600_000})).await;
+    }
+    let (begun, mut have_begun) = mpsc::unbounded_channel();
+    let (block, is_blocked) = std::sync::mpsc::channel::<()>();
+    let is_blocked = Mutex::new(is_blocked);
+    let function = move |job: Claimed| {
+        begun.send(()).unwrap();
+        _ = is_blocked.lock().unwrap().recv_timeout(2 * TIMEOUT);
+        async move {
+            if job.work_id.as_str() == "first" {
+                std::future::pending::<()>().await;
+            }
+            Ok::<_, Failure>(())
+        }
+    };
+    let worker = Worker::new(&client(&site, None), ClaimRequest::new("w".parse().unwrap()));
+    let (stop, stopped) = oneshot::channel::<()>();
+    let running = tokio::task::spawn_blocking(move || {
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        runtime.block_on(worker.run_until(function, async { _ = stopped.await }))
+    });
+
+    timeout(TIMEOUT, have_begun.recv()).await.unwrap().unwrap();
+    site.call("/work/cancel", json!({"work_id": "first"})).await;
+    let claimed = site.call("/work/claim", json!({"node_id": "other", "wait_ms": 300})).await;
+    assert!(claimed["work"].is_null() && have_begun.is_empty(), "{claimed}");
+
+    drop(block);
+    assert_eq!(site.ended("next").await["state"], "completed");
+    stop.send(()).unwrap();
+    timeout(TIMEOUT, running).await.unwrap().unwrap().unwrap();
 }
 
 // Situation: a worker with 20 short jobs is told to end while it works on the 10th. Claim: each job cost one request, and no

@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Arc,
+        Arc, Mutex,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -19,6 +19,7 @@ use ulid::Ulid;
 
 use super::{
     ClientError, Download, Options,
+    failed_attempts::FailedAttempts,
     transport::{Call, PreparedRequest, RetryPolicy, Transport},
     trust::Trust,
     unique::{ensure_payload, with_payloads},
@@ -46,6 +47,8 @@ const NO_NEWS_PAUSE: Duration = Duration::from_mins(1);
 const RETRY_NEWS_PAUSE: Duration = Duration::from_secs(1);
 /// The length of the first short poll for the end of a job.
 const FIRST_JOB_POLL: Duration = Duration::from_secs(1);
+/// The longest poll for the end of a job, and so the longest delay of a warning.
+const JOB_POLL_MAX: Duration = Duration::from_secs(15);
 /// The pause between two long polls of one call.
 const POLL_PAUSE: Duration = Duration::from_millis(20);
 
@@ -54,6 +57,7 @@ const POLL_PAUSE: Duration = Duration::from_millis(20);
 pub struct Client {
     pub(super) transport: Transport,
     pub(super) warning_handler: WarningHandler,
+    pub(super) warns_of_attempts: bool,
     /// Has a receiver for each job that is being released, because it reached no claimant.
     pub(super) releasing: watch::Sender<()>,
     /// Lets one wait for a job at a time use short polls, so that many waits add no load.
@@ -89,6 +93,7 @@ impl Client {
         Self {
             transport,
             warning_handler: WarningHandler::default(),
+            warns_of_attempts: true,
             releasing: watch::Sender::default(),
             short_polls: Arc::new(Semaphore::new(1)),
         }
@@ -298,19 +303,19 @@ impl Client {
         self.post("/work/cancel", &CancelRequest { work_id }).await
     }
 
-    /// The whole job. With a `wait`, returns when the job has ended or the time is up. If the job is in a dead-letter queue, the call
-    /// [warns](Client::on_warning) once, within a minute, and keeps waiting.
+    /// The whole job. With a `wait`, returns when the job has ended or the time is up. Meanwhile, the call
+    /// [warns](Client::on_warning) within 15 seconds of each failed attempt, and of a move to a dead-letter queue.
     pub async fn get(
         &self,
         work_id: &JobId,
         wait: Duration,
     ) -> Result<Answer<GetResponse>, ClientError> {
         let (begun, has_warned) = (Instant::now(), AtomicBool::new(wait.is_zero()));
-        // A move ends no long poll. With the permit, the first polls are short: each is as long as all earlier ones together.
+        // A failure or a move ends no poll. With the permit, the first polls are short: each is as long as all earlier ones together.
         let permit = if wait.is_zero() { None } else { self.short_polls.try_acquire().ok() };
         let longest = || match permit {
-            Some(_) => begun.elapsed().max(FIRST_JOB_POLL),
-            None => Duration::MAX,
+            Some(_) => begun.elapsed().clamp(FIRST_JOB_POLL, JOB_POLL_MAX),
+            None => JOB_POLL_MAX,
         };
         let render = |wait: Duration| PreparedRequest {
             path: match milliseconds(wait.min(longest())) {
@@ -319,7 +324,15 @@ impl Client {
             },
             body: Bytes::new(),
         };
-        let has_ended = |GetResponse { job, .. }: &GetResponse| {
+        let reported = Mutex::new(FailedAttempts::default());
+        let has_ended = |response: &GetResponse| {
+            let job = &response.job;
+            if self.warns_of_attempts && !wait.is_zero() && !is_terminal(job.state) {
+                let warnings = reported.lock().expect("only this call locks it").warnings(response);
+                for warning in warnings {
+                    self.warn(&warning);
+                }
+            }
             if !is_terminal(job.state)
                 && let (Some(source), Some(queue)) = (&job.dead_letter_of, &job.queue)
                 && !has_warned.swap(true, Ordering::Relaxed)

@@ -12,13 +12,17 @@ use std::{
 };
 
 use serde_json::value::RawValue;
-use tokio::{runtime, sync::watch, time::sleep};
+use tokio::{
+    runtime,
+    sync::watch,
+    time::{sleep, timeout},
+};
 
 use crate::{
     Client, ClientError, Options,
     calls::NEWS_WITHIN,
-    queue::{Token, WorkerId},
-    wire::{GrantedWork, HeartbeatRequest, HeartbeatResponse},
+    queue::{JobId, Token, WorkerId},
+    wire::{GrantedWork, HeartbeatRequest, HeartbeatResponse, ReleaseRequest},
 };
 
 mod clock;
@@ -32,13 +36,16 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often to check whether this machine has slept, and how late this check must be to count as sleep.
 const SLEEP_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const SLEEP_THRESHOLD: Duration = Duration::from_millis(300);
+/// How long to try to report that a cancelled job has stopped, and the pause between two tries.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
+const CONFIRM_PAUSE: Duration = Duration::from_millis(200);
 
 /// The reason why a worker no longer holds a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lost {
     /// The job went to another worker, or ended.
     Taken,
-    /// The job was cancelled.
+    /// The job was cancelled. Stop its work, and then call [`Lease::confirm_stop`].
     Cancelled,
     /// No heartbeat reached a server in time. The lease is about to end.
     Expired,
@@ -65,6 +72,7 @@ pub struct Leases {
 #[derive(Debug)]
 pub struct Lease {
     leases: Leases,
+    work_id: JobId,
     token: Token,
     lost: watch::Receiver<Option<Lost>>,
 }
@@ -105,7 +113,7 @@ impl Leases {
     pub fn hold(&self, work: &GrantedWork) -> Lease {
         // The claim may have waited for a job for an unknown time, so the lease counts from the response.
         let lost = self.held.change(|table| table.hold(work, now()));
-        Lease { leases: self.clone(), token: work.token, lost }
+        Lease { leases: self.clone(), work_id: work.work_id.clone(), token: work.token, lost }
     }
 
     /// Like [`Leases::hold`], for a worker that doesn't call `start`: its job is `running` from the first heartbeat.
@@ -162,6 +170,21 @@ impl Lease {
     /// Reports the job's progress with a heartbeat at once. Only the newest report is sent.
     pub fn progress(&self, progress: Box<RawValue>) {
         self.leases.held.change(|table| table.report(self.token, progress, now()));
+    }
+
+    /// Reports that the work of a cancelled job has stopped, so that the jobs that follow it needn't wait for the lease's end.
+    ///
+    /// Call it only after a server has rejected the token. After [`Lost::Expired`], it could release the job without counting the attempt.
+    pub async fn confirm_stop(&self) {
+        self.end();
+        let client = self.leases.held.client();
+        let request = ReleaseRequest::new(self.work_id.clone(), self.token);
+        let release = async {
+            while client.release(&request).await.is_err_and(|error| error.may_be_answered_yet()) {
+                sleep(CONFIRM_PAUSE).await;
+            }
+        };
+        _ = timeout(CONFIRM_TIMEOUT, release).await;
     }
 
     /// Stops extending the lease.

@@ -23,6 +23,7 @@ mod download;
 mod environment;
 mod error;
 mod events;
+mod failed_attempts;
 mod hedge;
 mod leader;
 mod leases;

@@ -6,7 +6,9 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, value::RawValue};
 
 use crate::{
-    Client, ClientError, is_terminal,
+    Client, ClientError,
+    failed_attempts::first_line,
+    is_terminal,
     queue::{InvalidName, JobId, JobState, QueueName, WorkType},
     wire::{AddRequest, Job},
 };
@@ -32,7 +34,7 @@ pub enum TaskError {
     #[error(transparent)]
     Json(#[from] serde_json::Error),
     /// The job hasn't finished within the timeout.
-    #[error("job {} is still {}", .0.work_id, .0.state.as_str())]
+    #[error("job {} is still {}{}", .0.work_id, .0.state.as_str(), last_error(.0))]
     Unfinished(Box<Job>),
     /// The job has failed, was cancelled or has expired.
     #[error("job {} ended as {}: {}", .0.work_id, .0.state.as_str(), .0.error.as_deref().unwrap_or("no error"))]
@@ -103,7 +105,7 @@ pub struct Added<Output> {
 }
 
 impl<Output: DeserializeOwned> Added<Output> {
-    /// Waits for the job's end, and returns its result.
+    /// Waits for the job's end, and returns its result. Meanwhile, [warns](Client::on_warning) of each failed attempt.
     pub async fn result(&self, timeout: Duration) -> Result<Output, TaskError> {
         let job = Box::new(self.client.get(&self.work_id, timeout).await?.value.job);
         let result = job.result.as_deref().unwrap_or(RawValue::NULL);
@@ -116,6 +118,11 @@ impl<Output: DeserializeOwned> Added<Output> {
             _ => Err(TaskError::Unsuccessful(job)),
         }
     }
+}
+
+fn last_error(job: &Job) -> String {
+    let error = job.error.as_deref().map(first_line);
+    error.map_or_else(String::new, |error| format!("; its last error: {error}"))
 }
 
 /// Whether only a tombstone is left, or a Python or TypeScript worker has noted that it changed the result.

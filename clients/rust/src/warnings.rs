@@ -21,11 +21,18 @@ impl fmt::Debug for WarningHandler {
 }
 
 impl Client {
-    /// Passes the client's warnings to `warn` instead of `tracing`. [`Client::get`] warns when it waits for a dead letter. `warn`
-    /// runs inside the call, so it shouldn't block.
+    /// Passes the client's warnings to `warn` instead of `tracing`. [`Client::get`] warns of failed attempts and dead letters.
+    /// `warn` runs inside the call, so it shouldn't block.
     #[must_use]
     pub fn on_warning(mut self, warn: impl Fn(&str) + Send + Sync + 'static) -> Self {
         self.warning_handler = WarningHandler(Arc::new(warn));
+        self
+    }
+
+    /// Turns off the warnings of [`Client::get`] about failed attempts. Each call repeats them, which doesn't suit a loop of short waits.
+    #[must_use]
+    pub const fn without_attempt_warnings(mut self) -> Self {
+        self.warns_of_attempts = false;
         self
     }
 

@@ -254,6 +254,8 @@ struct ClaimedJobInner {
     /// Whether the function has been called, or never will be.
     is_decided: AtomicBool,
     is_settled: AtomicBool,
+    /// Whether a server has rejected the token in a call of the workflow.
+    is_stale: AtomicBool,
     /// Whether the function has completed the job. Locked while that call is in flight.
     is_completed: Mutex<bool>,
     /// Whether the function has called `wait`, and has no response yet.
@@ -301,6 +303,7 @@ impl Claimed {
                 task_changed: OnceLock::new(),
                 is_decided,
                 is_settled,
+                is_stale: AtomicBool::new(false),
                 is_completed: Mutex::default(),
                 is_in_wait,
                 has_saved,
@@ -465,6 +468,17 @@ impl Claimed {
         self.claimed.lease.end();
     }
 
+    /// Whether the servers have taken the job from its function, so that other jobs may be waiting for the function's end.
+    fn may_be_cancelled(&self) -> bool {
+        let is_set = |flag: &AtomicBool| flag.load(Ordering::Relaxed);
+        let state = &self.claimed;
+        match state.lease.is_lost() {
+            Some(Lost::Cancelled) => true,
+            Some(Lost::Taken) if !is_set(&state.is_settled) => !is_set(&state.is_in_wait),
+            _ => is_set(&state.is_stale),
+        }
+    }
+
     /// Repeats a report that got this error, until a server accepts it or the job is lost.
     async fn report_again(
         &self,
@@ -476,7 +490,12 @@ impl Claimed {
             tracing::warn!(job = %self.work_id, %error, "can't report the job's outcome");
             if error.may_be_answered_yet() || is_of_proxy(&error) {
                 tokio::select! {
-                    _ = self.lost() => return,
+                    why = self.lost() => {
+                        if why == Lost::Cancelled {
+                            self.claimed.lease.confirm_stop().await;
+                        }
+                        return;
+                    }
                     () = sleep(PAUSE) => {}
                 }
             } else {

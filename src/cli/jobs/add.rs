@@ -54,10 +54,10 @@ pub(super) struct JobArgs {
     /// 30s].
     #[arg(long, value_name = "DURATION", value_parser = config::duration)]
     lease: Option<Duration>,
-    /// Try the job at most this many times, 1 to 1000 [default: 3].
+    /// Try the job at most this many times, 1 to 1000 [default: 25].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
     max_attempts: Option<u32>,
-    /// Retry a failing job for at least this long, with growing pauses. The default retries last about 3s.
+    /// Retry a failing job for at least this long, with growing pauses. The default retries last about 84m.
     #[arg(long, value_name = "DURATION", value_parser = config::duration, conflicts_with = "max_attempts")]
     retry_for: Option<Duration>,
     /// Expire the job if no worker claims it within this time from now, which includes its delay.

@@ -120,9 +120,10 @@ impl JobBatch<'_> {
     async fn wait(&self, wait: Duration) -> Result<Exit, Failure> {
         let (progress, began) = (self.progress_bar("finished"), Instant::now());
         let interval = if progress.is_hidden() { wait } else { REFRESH_INTERVAL };
+        let client = self.session.client.clone().without_attempt_warnings();
         let response = loop {
             let left = wait.saturating_sub(began.elapsed());
-            let response = self.session.client.get(&self.id, left.min(interval)).await?;
+            let response = client.get(&self.id, left.min(interval)).await?;
             if response.value.job.state.is_terminal() || began.elapsed() >= wait {
                 break response;
             }

@@ -78,7 +78,8 @@ impl LogsArgs {
         // Each wait for a dead letter warns of it.
         let once = Once::new();
         let warn = move |text: &str| once.call_once(|| print_stderr(&format!("warning: {text}\n")));
-        let (client, id) = (&session.client.clone().on_warning(warn), &self.work_id);
+        let client = &session.client.clone().on_warning(warn).without_attempt_warnings();
+        let id = &self.work_id;
         let mut printer = LogPrinter::new(session.style.is_json());
         let mut progress = ProgressOutput::new(self.tail);
         let mut reader = match LogReader::open(client, self).await {

@@ -69,7 +69,7 @@ pub(crate) struct SetQueueArgs {
     /// Let smaller jobs overtake a job that waits for resources for at most this long.
     #[arg(long, value_name = "DURATION|none", value_parser = lease)]
     reserve_after: Option<ClearableValue<u64>>,
-    /// Set the maximum attempts of jobs that don't set their own, 1 to 1000; `none` is 3.
+    /// Set the maximum attempts of jobs that don't set their own, 1 to 1000; `none` is 25.
     #[arg(long, value_name = "N|none", value_parser = attempts)]
     max_attempts: Option<ClearableValue<u32>>,
     /// Instead of counting attempts, try jobs until they are this old; then they expire.

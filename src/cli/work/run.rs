@@ -36,7 +36,7 @@ use crate::{
     queue::{JobId, QueueName, WorkType, WorkerId},
     wire::{
         AddRequest, ClaimRequest, CompleteRequest, ERROR_BYTES_MAX, FailRequest, GrantedWork,
-        RestartRequest, StartRequest, Work,
+        ReleaseRequest, RestartRequest, StartRequest, Work,
     },
     worker::{
         AttemptDir, Child, Marker, OrphanReaper, STDIN_VARIABLE, file_id, find,
@@ -299,11 +299,15 @@ impl RunArgs {
                 running.end(WORKFLOW_GRACE).await;
                 // No worker would resume it.
                 drop(timeout(CLEAN_UP_TIMEOUT, client.cancel(work.work_id.clone())).await);
+                Box::pin(job.confirm_stop()).await;
                 let message = format!("the servers have stopped job {}", work.work_id);
                 Err(Failure::new(Exit::CONFLICT, "stopped", message))
             }
             StopReason::Lease(ended) => {
                 running.end(GRACE).await;
+                if ended == LeaseEndReason::Cancelled {
+                    Box::pin(job.confirm_stop()).await;
+                }
                 let message =
                     format!("job {} {}; its command was stopped", work.work_id, ended.reason());
                 Err(Failure::new(Exit::CONFLICT, "lost_lease", message))
@@ -497,6 +501,12 @@ impl RunningJob<'_> {
             ..FailRequest::new(self.work.work_id.clone(), self.work.token, Some(error))
         };
         self.report(async || self.client.fail(&request).await).await
+    }
+
+    /// Reports that the command of a cancelled job has ended, so that the job's dependents needn't wait for the lease's end.
+    async fn confirm_stop(&self) {
+        let request = ReleaseRequest::new(self.work.work_id.clone(), self.work.token);
+        drop(timeout(CLEAN_UP_TIMEOUT, self.client.release(&request)).await);
     }
 
     /// Reports the result to the server; retries while that may help and the lease may still be valid.

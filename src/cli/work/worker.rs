@@ -69,8 +69,9 @@ jobs are released without using an attempt, and requests are throttled. Such a s
 attempt if other jobs succeed, or after 15 minutes. Any other response fails the attempt.
 
 After SIGTERM or Ctrl-C, the worker takes no new jobs and finishes the running ones; a second
-signal releases them. Exit codes: 0 after a signal, 4 if a newer worker took over the name, 6
-if its access token is refused, 127 if the command doesn't exist, 126 if it can't be executed.";
+signal releases them, or fails those with only one attempt. Exit codes: 0 after a signal, 4 if a
+newer worker took over the name, 6 if its access token is refused, 127 if the command doesn't exist,
+126 if it can't be executed.";
 
 /// Run a command or call a URL for each job, until stopped.
 #[derive(Debug, Args)]
@@ -203,7 +204,7 @@ impl WorkerArgs {
                     let (said, what) = if is_draining {
                         (ShutdownMode::Stop, "requeueing the running jobs\n")
                     } else {
-                        (ShutdownMode::Drain, "taking no new jobs; a second signal requeues the running ones\n")
+                        (ShutdownMode::Drain, "taking no new jobs; a second signal stops the running ones\n")
                     };
                     is_draining = true;
                     // A third signal has no further effect.

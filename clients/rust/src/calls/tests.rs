@@ -468,7 +468,33 @@ async fn only_one_wait_of_a_client_has_short_polls() {
     tokio::join!(wait(), wait(), wait());
     let calls = server.calls();
     let lengths = calls.iter().filter_map(|(path, _)| path.split_once('=')?.1.parse::<u64>().ok());
-    assert_eq!(lengths.filter(|wait_ms| *wait_ms < 30_000).count(), 1, "{calls:?}");
+    assert_eq!(lengths.filter(|wait_ms| *wait_ms < 15_000).count(), 1, "{calls:?}");
+}
+
+#[tokio::test]
+async fn a_wait_warns_once_of_each_failed_attempt() {
+    let attempts = [
+        json!({"attempt": 1, "token": 4, "node_id": "w", "claimed_at_ms": 1, "end": "failed", "error": "down\ntrace"}),
+        json!({"attempt": 2, "token": 6, "node_id": "w", "claimed_at_ms": 2, "end": "expired"}),
+    ];
+    let job = |state: &str, used: usize| {
+        Reply::Json(json!({"work_id": "a", "state": state, "attempt": used, "max_attempts": 25,
+            "attempts": attempts[..used], "ready_in_ms": 900 * used, "rev": 3}))
+    };
+    let replies =
+        vec![job("scheduled", 1), job("scheduled", 1), job("scheduled", 2), job("completed", 2)];
+    let server = Server::start(replies).await;
+    let (sender, warnings) = std::sync::mpsc::channel();
+    let client = client_of(&[&server.address], 30_000)
+        .on_warning(move |text| sender.send(text.to_owned()).unwrap());
+    client.get(&JobId::parse("a").unwrap(), Duration::from_secs(90)).await.unwrap();
+    assert_eq!(
+        warnings.try_iter().collect::<Vec<String>>(),
+        [
+            "job a: attempt 1 of 25 failed: down; the next is due in 1 s",
+            "job a: attempt 2 of 25 was lost: its lease expired; the next is due in 2 s",
+        ]
+    );
 }
 
 #[tokio::test]

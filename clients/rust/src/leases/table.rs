@@ -61,6 +61,11 @@ impl LeaseEntry {
         (self.length / 3).min(HEARTBEAT_INTERVAL_MAX)
     }
 
+    /// A cancelled job stays in the periodic heartbeats until its work has stopped, which holds back the jobs that follow it.
+    fn is_cancelled(&self) -> bool {
+        *self.lost.borrow() == Some(Lost::Cancelled)
+    }
+
     /// The time at which the lease counts as lost.
     fn lost_at(&self) -> Duration {
         self.ends_at.saturating_sub(Lease::MARGIN.min(self.length / 10))
@@ -162,7 +167,7 @@ impl LeaseTable {
 
     /// The time at which the first lease counts as lost.
     pub(super) fn next_end(&self) -> Option<Duration> {
-        self.kept.values().map(LeaseEntry::lost_at).min()
+        self.kept.values().filter(|kept| !kept.is_cancelled()).map(LeaseEntry::lost_at).min()
     }
 
     /// A heartbeat for each lease that is due now or soon.
@@ -185,7 +190,8 @@ impl LeaseTable {
     /// The leases stay due, because the response to such a call may come too late to rely on.
     pub(super) fn all(&self) -> Vec<HeartbeatItem> {
         let beat = |(token, kept): (&Token, &LeaseEntry)| kept.beat(*token, self.extended_to, None);
-        self.kept.iter().take(BATCH_ITEMS_MAX).map(beat).collect()
+        let held = self.kept.iter().filter(|(_, kept)| !kept.is_cancelled());
+        held.take(BATCH_ITEMS_MAX).map(beat).collect()
     }
 
     /// Notes that a call for news begins.
@@ -204,6 +210,7 @@ impl LeaseTable {
     fn note_one(&mut self, beaten: &HeartbeatResult, asked: Duration) {
         let Some(kept) = self.kept.get_mut(&beaten.token) else { return };
         match beaten.status {
+            _ if kept.is_cancelled() => {}
             HeartbeatStatus::Extended => {
                 let left = beaten.lease_expires_in_ms.map(Duration::from_millis);
                 let length = left.unwrap_or(kept.granted);
@@ -212,7 +219,9 @@ impl LeaseTable {
                 }
             }
             HeartbeatStatus::Lost => self.lose(beaten.token, Lost::Taken),
-            HeartbeatStatus::CancelRequested => self.lose(beaten.token, Lost::Cancelled),
+            HeartbeatStatus::CancelRequested => {
+                kept.lost.send_replace(Some(Lost::Cancelled));
+            }
         }
     }
 
@@ -232,7 +241,8 @@ impl LeaseTable {
 
     /// Gives up the leases that count as lost by now.
     pub(super) fn expire(&mut self, now: Duration) {
-        let ended = self.kept.iter().filter(|(_, kept)| kept.lost_at() <= now);
+        let ended =
+            self.kept.iter().filter(|(_, kept)| !kept.is_cancelled() && kept.lost_at() <= now);
         for token in ended.map(|(token, _)| *token).collect::<Vec<_>>() {
             self.lose(token, Lost::Expired);
         }
@@ -332,6 +342,18 @@ mod tests {
             table.note(&answer(1, status, None), NOW);
             assert_eq!(*hears[0].borrow(), Some(why));
         }
+    }
+
+    #[test]
+    fn a_cancelled_job_stays_only_in_the_periodic_heartbeats_until_it_ends() {
+        let (mut table, hears) = table(&[(1, 30_000)]);
+        table.note(&answer(1, HeartbeatStatus::CancelRequested, None), NOW);
+        table.expire(NOW + seconds(60));
+        assert_eq!((*hears[0].borrow(), table.next_end()), (Some(Lost::Cancelled), None));
+        assert!(table.all().is_empty());
+        assert_eq!(table.take_due(NOW + seconds(60)).len(), 1);
+        table.end(Token(1));
+        assert_eq!(table.next_beat(), None);
     }
 
     // Situation: the death of a worker would be noticed at once. Claim: it holds its jobs through a long outage, but

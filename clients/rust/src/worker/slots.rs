@@ -302,11 +302,15 @@ where
             () = not_begun => return Some(JobOutcome::NotBegun),
             why = job.lost() => {
                 log_loss(job, why);
+                self.stop(job, doing);
                 return None;
             }
         };
         match done {
-            _ if job.claimed.is_settled.load(Ordering::Relaxed) => None,
+            _ if job.claimed.is_settled.load(Ordering::Relaxed) => {
+                self.stop(job, doing);
+                None
+            }
             Ok(ended) => Some(ended),
             Err(error) if error.is_panic() => {
                 Some(JobOutcome::Failed(Failure::of_panic(&*error.into_panic())))
@@ -314,6 +318,22 @@ where
             // The worker or the program's runtime has shut down.
             Err(_) => Some(job.interrupted()),
         }
+    }
+
+    /// Drops the function of a job that is no longer held. After a cancel, tells the servers when the function has ended. The slot
+    /// doesn't wait for that, because the function may block its thread.
+    fn stop(&self, job: &Claimed, mut doing: JoinSet<JobOutcome>) {
+        doing.abort_all();
+        if !job.may_be_cancelled() {
+            return;
+        }
+
+        let (job, releasing) = (job.clone(), self.client.client().releasing.subscribe());
+        tokio::spawn(async move {
+            doing.shutdown().await;
+            job.claimed.lease.confirm_stop().await;
+            drop(releasing);
+        });
     }
 }
 

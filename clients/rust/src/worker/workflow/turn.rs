@@ -125,6 +125,7 @@ impl Claimed {
             };
             if matches!(&error, ClientError::Api(it) if it.code == Code::StaleToken) {
                 tracing::warn!(%error, "lease lost; the function's further calls fail");
+                self.claimed.is_stale.store(true, Relaxed);
                 self.claimed.is_settled.store(true, Relaxed);
             }
             self.check_held()?;
