@@ -530,22 +530,12 @@ def test_an_omitted_result_raises_with_its_limit(client, wire):
         _ = outcome.result
 
 
-def test_a_job_is_released_if_its_follow_ups_overfill_a_queue(client, queue):
+def test_follow_ups_may_overfill_a_queue(client, queue):
     client.set_queue(queue, max_jobs=1)
     client.add(queue=queue)
-    for count in (1000, 3):
+    for count in (1000, 3, 2):
         client.claim(queue)[0].complete(then=[{"queue": queue}] * count)
-    [job] = client.claim(queue)
-    with pytest.raises(quorate.QueueFull):
-        job.complete(then=[{"queue": queue}] * 2)
-    assert client.get(job.id).state == "scheduled"
-    old, single = client.claim(queue, max=2)
-    old._claimed._raw["added_at_ms"], single._claimed._max_attempts = 0, 1
-    for job in old, single:
-        with pytest.raises(quorate.QueueFull):
-            job.complete(then=[{"queue": queue}] * 2)
-        assert client.get(job.id).state == "claimed"
-    client.cancel_all(queue=queue)
+    assert client.cancel_all(queue=queue) == 1003
 
 
 def test_a_claim_reads_omitted_results_and_raises_only_for_those_that_are_gone(app, client, queue):

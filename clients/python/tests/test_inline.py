@@ -204,3 +204,19 @@ def test_a_repeated_id_conflicts_as_with_a_server(app, client, change):
     client.cancel_all(queue="repeated")
     with app.inline(run=False):
         assert repeat(app.client) == real
+
+
+def test_jobs_and_steps_have_the_default_attempts_of_a_server():
+    app, calls = quorate.App(), []
+
+    def fail():
+        calls.append(1)
+        raise ConnectionError
+
+    plain = app.task(type="plain")(fail)
+    steps = app.task(type="steps", workflow=True)(lambda: quorate.current_job().step("a", fail))
+    for task, error in (plain, ConnectionError), (steps, quorate.StepFailed):
+        calls.clear()
+        with app.inline(), pytest.raises(error):
+            task.add()
+        assert len(calls) == 25

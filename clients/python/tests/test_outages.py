@@ -348,7 +348,8 @@ def test_the_heartbeat_process_does_not_wait_for_stderr():
 
 
 def test_a_wait_says_once_that_its_job_is_a_dead_letter(client, caplog, monkeypatch):
-    monkeypatch.setattr("quorate.aio._WAIT_MAX", 0.05)
+    monkeypatch.setattr("quorate.aio._SLICE_MIN", 0.05)
+    monkeypatch.setattr("quorate.aio._SLICE_MAX", 0.05)
     client.set_queue("mail", dead_letters_to="dead")
     job = client.add(queue="mail", max_attempts=1)
     with ThreadPoolExecutor() as pool:

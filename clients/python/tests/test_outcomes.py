@@ -88,3 +88,31 @@ def test_a_retry_can_ignore_dependencies(client, queue):
     client.retry(one.id, ignore_dependencies=True)
     assert client.retry_all(ids=[other.id], ignore_dependencies=True) == 1
     assert client.count(queue=queue, state="pending") == 2
+
+
+def test_a_wait_reports_each_failed_attempt_once(client, queue, caplog):
+    added = client.add(queue=queue)
+    client.claim(queue)[0].fail("no route", retry_in=0)
+    client.claim(queue)[0].fail("no host\n  in line 3", retry_in=600)
+    with pytest.raises(TimeoutError, match=r"\(attempt 2 of 25 failed: no host\)"):
+        added.result(1.5)
+    first, second = caplog.messages
+    assert first == f"job {added.id}: attempt 1 of 25 failed: no route; the next attempt has started"
+    assert second.startswith(f"job {added.id}: attempt 2 of 25 failed: no host; the next attempt is due in ")
+
+
+def test_a_wait_reports_a_failed_step(client, queue, caplog):
+    added = client.add(queue=queue)
+    client.claim(queue)[0].release(600, reason="step ship failed: OSError: down")
+    with pytest.raises(TimeoutError, match="step ship failed: OSError: down"):
+        added.wait(0)
+    assert len(caplog.messages) == 1
+
+
+def test_a_wait_omits_the_failures_before_a_retry(client, queue, caplog):
+    added = client.add(queue=queue)
+    client.claim(queue)[0].fail("no route", retry=False)
+    client.retry(added.id)
+    with pytest.raises(TimeoutError):
+        added.wait(0)
+    assert caplog.messages == []

@@ -82,7 +82,7 @@ def test_jobs_that_have_not_begun_go_back_uncounted(start, client, queue, what):
 
 
 def test_jobs_on_their_last_attempt_never_wait_in_a_worker(server, client, queue):
-    client.add_all(range(30), queue=queue)
+    client.add_all(range(30), queue=queue, max_attempts=3)
     client.add_all(range(20), queue=queue, max_attempts=1)
     holder, held = quorate.AsyncClient(server.address), []
 

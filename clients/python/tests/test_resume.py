@@ -38,12 +38,12 @@ def app(server):
 
 @pytest.fixture
 def task(app, queue):
-    return app.task(queue=queue, backoff={"initial": 0})
+    return app.task(queue=queue, max_attempts=3, backoff={"initial": 0})
 
 
 @pytest.fixture
 def workflow(app, client, queue):
-    yield app.task(workflow=True, queue=queue, backoff={"initial": 0})
+    yield app.task(workflow=True, queue=queue, max_attempts=3, backoff={"initial": 0})
     client.cancel_all(queue=queue)
 
 

@@ -176,6 +176,33 @@ def test_a_function_that_ends_the_process_ends_its_attempt(start, client):
     assert "process ended" in client.add(queue="exits", max_attempts=1, lease=30).wait(20).error
 
 
+def test_a_job_that_keeps_crashing_its_worker_is_named(start, client):
+    job = client.add(queue="poison", max_attempts=3, backoff={"initial": 0})
+    for _ in range(3):
+        assert start("os._exit(3)", "poison").wait(20) == 3
+    assert job.wait(20).error.startswith("this job probably crashes its worker")
+
+
+def test_a_dead_workers_cancelled_job_is_released(start, client):
+    process = start("while not job.lost: time.sleep(0.01)\n    os._exit(3)", "dies")
+    job = client.add(queue="dies", lease=600)
+    follower = client.add(queue="follows", depends_on=[job], on_dependency_failure="run")
+    until(lambda: client.get(job.id).progress)
+    client.cancel(job.id)
+    assert process.wait(20) == 3
+    until(lambda: client.get(follower.id).state == "pending")
+
+
+def test_a_job_with_one_attempt_fails_if_it_outlasts_the_drain(start, client, tmp_path):
+    process = start("time.sleep(60)", "once", ", drain=0.2")
+    job = client.add(queue="once", max_attempts=1)
+    until(lambda: client.get(job.id).progress)
+    process.terminate()
+    assert process.wait(20) == 0
+    assert "only attempt was interrupted" in job.wait(20).error
+    assert "won't be retried" in (tmp_path / "0.log").read_text()
+
+
 # Situation: Ctrl-C once, while a long job runs, and again. Claim: the worker ends, and the attempt doesn't count.
 @pytest.mark.parametrize(("number", "code"), [(signal.SIGINT, -signal.SIGINT), (signal.SIGTERM, 128 + signal.SIGTERM)])
 def test_a_second_signal_ends_a_worker(start, client, number, code, tmp_path):

@@ -25,7 +25,7 @@ from ._context import running_job
 from ._failure_hooks import HookThread
 from ._failures import as_text, described, failure, is_refusal
 from ._fenced_calls import FencedCalls, must_block, run_here
-from ._heartbeat import BUSY
+from ._heartbeat import BUSY, CANCELLED
 from ._ids import new_id
 from ._io import IOBackend
 from ._json import encoded
@@ -41,7 +41,7 @@ from ._threads import SerialThread
 from ._tracing import Tracer
 from ._workflow import Workflow
 from .children import DescribesJobs, JobDescription
-from .errors import JobEnded, QueueFull, QuorateError, Refuse, Retry, WaitTimedOut
+from .errors import JobEnded, QuorateError, Refuse, Retry, StaleToken, WaitTimedOut
 from .jobs import (
     REMOVAL,
     Dependency,
@@ -196,6 +196,10 @@ class AsyncClaimed:
     _was_released = False
     #: Whether a call that ends it is in flight, and whether a heartbeat has called it lost.
     _is_ending = _is_reported_lost = False
+    #: Whether a `with` block or a loop will tell when the program is done with it, and whether the program is done.
+    _is_scoped = _is_done = False
+    #: Whether it is cancelled but not yet released, and whether its lease is left to expire.
+    _owes_release = _is_abandoned = False
     #: Whether its `print` and its log records go into its output, and how many bytes that has.
     _captures, _output_bytes = False, 0
 
@@ -214,11 +218,25 @@ class AsyncClaimed:
         self._max_attempts: int = raw.get("max_attempts", 0)
         #: The fencing token: a store that takes only the greatest is safe from late writes.
         self.token = int(raw["token"])
-        #: Why the job is no longer this client's: `lost`, `cancel_requested` or `expired`; `None` while it is.
-        self.lost: str | None = None
+        self._lost: str | None = None
+        #: Has an item for each running step. Threads can't share a counter without a lock.
+        self._running_steps: list[None] = []
         #: Whether this client has ended it.
         self.is_settled = False
         self._on_lose: Callable[[], object] | None = None
+
+    @property
+    def lost(self) -> str | None:
+        """Why the job is no longer this client's: `lost`, `cancel_requested` or `expired`; `None` while it is."""
+        if self._lost == CANCELLED and not (self._has_function or self._is_scoped or self._is_abandoned):
+            # A program that knows of the cancel may never end the job, which must not block its group for ever.
+            self._is_abandoned = True
+            self._leases.abandon_cancelled(self.token)
+        return self._lost
+
+    @lost.setter
+    def lost(self, why: str | None) -> None:
+        self._lost = why
 
     @cached_property
     def job(self) -> Job:
@@ -240,8 +258,7 @@ class AsyncClaimed:
     async def complete(self, result: Any = None, *, then: Iterable[Mapping[str, Any]] = ()) -> None:
         """End the job as completed, and add the jobs that follow from it in the same step.
 
-        Each of `then` has a `payload` and the options of `add`. Raises `StaleToken` when the job was lost. If a queue has no
-        room for `then`, it raises `QueueFull`, after releasing a job that has several attempts and is under a day old.
+        Each of `then` has a `payload` and the options of `add`. Raises `StaleToken` when the job was lost.
         """
         if self._workflow is not None:
             await self._workflow.before_end(is_failure=False)
@@ -252,14 +269,7 @@ class AsyncClaimed:
             body["result"] = result
         if then and (follow := [{"work_id": new_id()} | as_sent(it.get("payload"), _without_payload(it)) for it in then]):
             body["then"] = follow
-        try:
-            await self._end_by(self._client._complete(encoded(body)))
-        except QueueFull as full:
-            # The job isn't at fault, and its slot may be needed to drain that queue.
-            age = time.time() - self._raw.get("added_at_ms", 0) / 1000
-            if age < 86_400 and self._max_attempts != 1:
-                await self.release(min(max(age / 2, 5), 600), reason=str(full))
-            raise
+        await self._end_by(self._client._complete(encoded(body)))
         if self._workflow is not None:
             self._workflow.after_end()
 
@@ -539,6 +549,9 @@ class AsyncClaimed:
         self._is_ending = True
         try:
             self._settle(await call)
+        except StaleToken:
+            self._mark_done()
+            raise
         finally:
             self._is_ending = False
             if self._is_reported_lost and self.lost is None:
@@ -579,6 +592,25 @@ class AsyncClaimed:
         if (run_states := self._leases.shared.run_states)[self._slot] == -self.token:
             run_states[self._slot] = 0
 
+    def _mark_done(self) -> None:
+        """Note that the job's function, block or turn of a loop has ended, or will never begin."""
+        self._is_done = True
+        self._release_if_stopped()
+
+    def _end_step(self) -> None:
+        self._running_steps.pop()
+        self._release_if_stopped()
+
+    def _release_if_stopped(self) -> None:
+        """Release a cancelled job once nothing of it runs. Each thread writes its part before it calls this."""
+        if self._owes_release and self._is_done and not self._running_steps:
+            self._owes_release = False
+            self._leases.release_cancelled(self.id, self.token)
+
+    def _is_unstarted(self) -> bool:
+        """Return whether a worker's job still waits for its start."""
+        return self._leases.shared.run_states[self._slot] == self.token
+
     def _as_failure(
         self, error: str, *, retry: bool = True, retry_in: Seconds | None = None, pause_share: Seconds | None = None
     ) -> dict[str, Any]:
@@ -609,6 +641,12 @@ class AsyncClaimed:
             if self._is_ending or self.is_settled or (self._calls is not None and self._calls.defers_loss()):
                 return
         self._has_timed_out, self.lost = at_limit, why
+        if why == CANCELLED:
+            self._owes_release = True
+            # A thread marks the job as begun before it checks `lost`. So a job that still waits now never begins.
+            if self._has_function and self._is_unstarted():
+                self._is_done = True
+            self._release_if_stopped()
         if at_limit:
             log_failure(self, "exceeded its run_max", TimeoutError(f"{self.type}: the time limit (`run_max`) was reached"))
         if self._on_lose is not None:
@@ -616,20 +654,30 @@ class AsyncClaimed:
 
     def _leave(self, why: str = "the program left the job before it had ended") -> None:
         """Requeue the job without waiting, as a failed attempt."""
+        if not self._has_function:
+            self._mark_done()
         if not self.is_settled and self.lost is None:
             self.is_settled = True
             self._leases.requeue(self.token, {"error": why})
 
     def _release_later(self, reason: str) -> None:
-        """Have the heartbeat process release a worker's job."""
+        """Have the heartbeat process release a worker's job. If it has begun and must run only once, it fails instead."""
         if not self.is_settled and self.lost is None:
             # A thread marks the job as begun before it checks `is_settled`. So a job that still waits after this never begins.
-            self.is_settled = self._was_released = True
-            is_waiting = self._leases.shared.run_states[self._slot] == self.token
-            self._leases.requeue(self.token, {"reason": reason, "unstarted": is_waiting})
+            self.is_settled = True
+            is_unstarted = self._is_unstarted()
+            if is_unstarted or self._max_attempts != 1:
+                self._was_released = True
+                self._leases.requeue(self.token, {"reason": reason, "unstarted": is_unstarted})
+            else:
+                self._failure = QuorateError(f"the job's only attempt was interrupted, because {reason}")
+                self._leases.requeue(self.token, {"error": str(self._failure)})
+                log_failure(self, "was interrupted", self._failure)
 
     async def _end_with(self, error: BaseException | None) -> bool:
         """End the job as its block ended, unless that has done so itself. Returns whether the block absorbs the error."""
+        if not self._has_function:
+            self._mark_done()
         if self.is_settled or self.lost is not None:
             # A worker's function must unwind to its end.
             return self._calls is not None and is_suspension(error) and running_job() is not self
@@ -643,6 +691,7 @@ class AsyncClaimed:
         return False
 
     async def __aenter__(self) -> Self:
+        self._is_scoped = True
         return self
 
     async def __aexit__(

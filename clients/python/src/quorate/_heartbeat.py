@@ -4,6 +4,8 @@ Its client sends it commands as lines of JSON, and gets events such as lost leas
 is blocked or dead: it requeues jobs that haven't begun (see `_shared_memory`), and watches time limits. It runs from the
 sources that `_leases` names, without the rest of the package.
 
+The lease of a cancelled job is extended until its `end` or `drop`, because the jobs that follow it wait for its function.
+
     in:   {"access": {"servers": ["http://…"], …}, "node_id": "w1", "parent": 4711, "shared": 5}    first; see `main`
           {"addresses": {"name": […], …}}      what the client has resolved; also in the first line
           {"hold": [["job", 17, 30.0, 5.2, …], …]}    the first fields of `_Lease`
@@ -81,6 +83,8 @@ _KILLED = "the worker's process was killed, because another job exceeded its tim
 _GONE = "the worker's process ended"
 #: The reason for the release of a job that waited too long for a slot.
 BUSY = "the worker was busy"
+#: The status of a cancelled job in the response to a heartbeat.
+CANCELLED = "cancel_requested"
 
 #: A time that doesn't come.
 _NEVER = float("inf")
@@ -148,6 +152,8 @@ class Heartbeater:
         self._leases: dict[int, _Lease] = {}
         #: Jobs that were lost while their functions ran.
         self._lost: dict[int, _Lease] = {}
+        #: Cancelled jobs whose functions may still run. A waiting heartbeat omits them, or it would return at once.
+        self._cancelled: dict[int, _Lease] = {}
         self._commands: deque[Message | None] = deque()
         self._is_beating = False
         #: The time of the last heartbeat during the current long poll.
@@ -185,7 +191,7 @@ class Heartbeater:
         """Execute commands, and extend leases in time, until the commands end. Then requeue what was held."""
         while True:
             with self._changed:
-                while not self._commands and (due := min((it.due_at for it in self._leases.values()), default=_NEVER)) > (
+                while not self._commands and (due := min((it.due_at for it in self._renewed()), default=_NEVER)) > (
                     now := monotonic()
                 ):
                     self._changed.wait(min(due - now, 3600))
@@ -196,6 +202,9 @@ class Heartbeater:
                 self._apply(command)
             else:
                 self._beat()
+
+    def _renewed(self) -> list[_Lease]:
+        return [*self._leases.values(), *self._cancelled.values()]
 
     def _apply(self, command: Message) -> None:
         now = monotonic()
@@ -214,6 +223,7 @@ class Heartbeater:
                 self._lose([it for it in self._early_losses if it[0] in self._leases])
             for token in command.get("drop", ()):
                 self._leases.pop(token, None)
+                self._cancelled.pop(token, None)
             if command.get("saves") in self._leases:
                 self._leases[command["saves"]].saves = True
             if "progress" in command:
@@ -237,7 +247,7 @@ class Heartbeater:
         """Extend what is due, and what soon will be."""
         now = monotonic()
         with self._changed:
-            due = [it for it in self._leases.values() if it.due_at - now < it.seconds * _RENEW_FRACTION / 2][:_ITEMS_MAX]
+            due = [it for it in self._renewed() if it.due_at - now < it.seconds * _RENEW_FRACTION / 2][:_ITEMS_MAX]
             self._is_beating, self._beaten_at = True, now
         self._extend(self._beats, due, {})
         with self._changed:
@@ -248,8 +258,11 @@ class Heartbeater:
         """Requeue what a worker held that is gone. Only the attempts of jobs that have begun count."""
         with self._changed:
             held, self._leases, self._lost = list(self._leases.values()), {}, {}
+            cancelled = list(self._cancelled.values())
             self._gives_up_at = monotonic() + _SHUTDOWN_TIMEOUT
         self._requests.add(lambda _: self._output.flush(ends_all=True))
+        for lease in cancelled:
+            self._end(lease.job, lease.token, {"reason": _GONE})
         self._take_over_claims(0, _NEVER, _GONE)
         has_saves = False
         # A job that may have ended the process goes last, or the next worker could get it while others still count as held.
@@ -261,7 +274,7 @@ class Heartbeater:
             elif lease.saves:
                 has_saves = True
             else:
-                self._end(lease.job, lease.token, {"error": _KILLED if self._has_killed else _DIED})
+                self._end(lease.job, lease.token, {"error": _KILLED if self._has_killed else _DIED, "interrupted": True})
         self._requests.wait()
         if has_saves:
             # A reported failure always counts, but a lost attempt that has advanced doesn't. The servers end the remaining
@@ -275,10 +288,13 @@ class Heartbeater:
         """Have a job requeued: as a failed attempt if `end` has an `error`, else by a release."""
         with self._changed:
             self._leases.pop(token, None)
+            self._cancelled.pop(token, None)
         body: Message = {"work_id": job, "token": token}
 
         def send(connection: HeartbeatConnection) -> None:
-            if "error" in end:
+            if "interrupted" in end:  # With a delay, the servers wouldn't count it as lost, and wouldn't isolate its job.
+                self._call_with_retries("/work/fail", body | end, connection)
+            elif "error" in end:
                 self._call_with_retries("/work/fail", body | end | {"retry_in_ms": 0}, connection)
             else:
                 self._call_with_retries("/work/release", body | end, connection)
@@ -308,7 +324,7 @@ class Heartbeater:
             time.sleep(_POLL_INTERVAL)
             now = monotonic() - MARGIN
             with self._changed:
-                late = [it for it in self._leases.values() if it.begins_by < now and self._is_waiting(it)]
+                late = [it for it in self._renewed() if it.begins_by < now and self._is_waiting(it)]
                 for lease in late:
                     self._end(lease.job, lease.token, {"reason": BUSY, "unstarted": True})
                 self._lost = {token: it for token, it in self._lost.items() if self._is_running(it)}
@@ -372,6 +388,8 @@ class Heartbeater:
             for token, why in lost:
                 if (lease := self._leases.pop(token, None)) is not None:
                     self._lost[token] = lease
+                    if why == CANCELLED:
+                        self._cancelled[token], lease.has_progress = lease, False
                     events.append({"lost": token, "why": why, "at_limit": monotonic() >= lease.limit_at})
         self._emit(*events)
         return bool(events)
@@ -462,6 +480,8 @@ class Heartbeater:
                         # Only a time limit makes a heartbeat extend a lease by less than its length.
                         if (left := item.get("lease_expires_in_ms", _NEVER) / 1000) < lease.seconds:
                             lease.limit_at = now + left
+                    elif lease.token in self._cancelled:
+                        lease.postpone_heartbeat(now)
                     else:
                         lost.append((lease.token, item.get("status", "lost")))
                 for item in response[1].get("lost", ()):

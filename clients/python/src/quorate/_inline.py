@@ -45,6 +45,8 @@ from .errors import ChildFailed, IdConflict, JobEnded, NotFound, QuorateError, T
 from .jobs import Job, JobOptions, Seconds, as_sent, milliseconds
 from .saved import Saved
 
+#: The servers' default for jobs and steps.
+_DEFAULT_ATTEMPTS = 25
 #: A chain of jobs counts as endless at this depth, and a job after this many snoozes.
 _DEPTH_MAX, _SNOOZES_MAX = 200, 1000
 #: A new thread doesn't know the job that started it, so a chain through threads counts as endless at this many of them.
@@ -347,7 +349,13 @@ class InlineClient(AsyncClient):
 
 def _as_job(body: Mapping[str, Any]) -> dict[str, Any]:
     """Return a new job as a server stores it."""
-    defaults = {"work_id": new_id(), "queue": "default", "work_type": "default", "priority": 50, "max_attempts": 3}
+    defaults = {
+        "work_id": new_id(),
+        "queue": "default",
+        "work_type": "default",
+        "priority": 50,
+        "max_attempts": _DEFAULT_ATTEMPTS,
+    }
     raw = defaults | validated(body)
     state = "blocked" if raw.get("depends_on") else "scheduled" if raw.get("delay_ms") or "run_at_ms" in raw else "pending"
     return raw | {"state": state}
@@ -467,7 +475,7 @@ class InlineJob(AsyncClaimed):
         if path.startswith("/work/children"):
             return await self._client._send_children(method, path, body)
         saves = cast(InlineClient, self._client)._saves[self.id]
-        step_attempts = self._max_attempts or 3
+        step_attempts = self._max_attempts or _DEFAULT_ATTEMPTS
         if method == "GET":
             return saves.read() | {"step_attempts": step_attempts}
         if path == "/work/proceed":

@@ -199,6 +199,18 @@ class Leases:
             if (held := self._held.pop(token, None)) is not None:
                 self._send({"end": [held[0][0], token, end]})
 
+    def release_cancelled(self, job: str, token: int) -> None:
+        """Report that nothing of a cancelled job runs any more, so that the jobs that follow it can start."""
+        with self._lock:
+            if self._commands is not None:
+                self._send({"end": [job, token, {"reason": "the job was cancelled"}]})
+
+    def abandon_cancelled(self, token: int) -> None:
+        """Stop extending the lease of a cancelled job."""
+        with self._lock:
+            self._dropped.append(token)
+            self.flush_dropped()
+
     def close(self) -> None:
         """Requeue everything that is still held, as failed attempts."""
         with self._lock:

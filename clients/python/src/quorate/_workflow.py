@@ -308,6 +308,7 @@ class Workflow:
                 continue
 
             outer, begun = enclosing.set((call,)), monotonic()
+            self._job._running_steps.append(None)
             try:
                 value = await self._invoke(call.name, function)
             except (Exception, SystemExit, asyncio.CancelledError) as error:
@@ -318,6 +319,7 @@ class Workflow:
                 is_cheap_to_repeat = limit > 1 and monotonic() - begun < _SHORT_STEP
                 await self._save_value(call, function, value, has_result, is_cheap_to_repeat)
             finally:
+                self._job._end_step()
                 enclosing.reset(outer)
                 call.is_running = call.position is not None
         return None
@@ -331,10 +333,20 @@ class Workflow:
         if len(self.scheduler.sequencer.pending) == 1:
             value = function()
         elif _may_leave_loop(function):
-            value = await asyncio.to_thread(_without_stop_iteration, function)
+            value = await asyncio.to_thread(self._call_in_thread, function)
         else:
             value = self._call_on_loop(name, function)
         return await value if inspect.isawaitable(value) else value
+
+    def _call_in_thread(self, function: Callable[[], Any]) -> Any:
+        """Count the step once more, because its thread outlasts a cancelled asyncio task."""
+        self._job._running_steps.append(None)
+        try:
+            if self._job.lost is not None:
+                self.calls.check()
+            return _without_stop_iteration(function)
+        finally:
+            self._job._end_step()
 
     def _call_on_loop(self, name: str, function: Callable[[], Any]) -> Any:
         begun, value = monotonic(), function()

@@ -19,6 +19,7 @@ from ._child_items import ChildItems
 from ._clock import monotonic
 from ._context import running_job
 from ._dependencies import read_omitted
+from ._failed_attempts import FailedAttempts
 from ._fenced_calls import NO_SPACE
 from ._handles import AsyncAdded, AsyncClaimed
 from ._ids import new_id
@@ -51,8 +52,10 @@ from .queues import Queue, QueueSettings, as_settings, queue_path
 from .saved import Saved
 from .schedules import Schedule, ScheduleOptions, as_schedule, path
 
-#: How long one request waits for a job, or for the end of one, s: the servers' longest.
+#: How long one request waits for a job, s: the servers' longest.
 _WAIT_MAX = 60.0
+#: The first and the longest interval at which a wait looks for failed attempts, s.
+_SLICE_MIN, _SLICE_MAX = 1.0, 15.0
 
 #: The most jobs that `add_all` puts into one request.
 _ADDS_MAX = 1000
@@ -291,21 +294,24 @@ class AsyncClient:
     async def wait(self, id: str, timeout: Seconds | None = None) -> Job:
         """Return a job once it has ended. Raises `TimeoutError` when it has not by then."""
         until = None if timeout is None else monotonic() + milliseconds("timeout", timeout) / 1000
-        has_warned = False
+        has_warned, failures, longest = False, FailedAttempts(), _SLICE_MIN
         while True:
-            waits = _WAIT_MAX if until is None else min(_WAIT_MAX, max(until - monotonic(), 0))
+            waits = longest if until is None else min(longest, max(until - monotonic(), 0))
+            longest = min(longest * 2, _SLICE_MAX)
             raw = await self._request("GET", f"/work/get/{quote(id, safe='')}?wait_ms={round(waits * 1000)}", waits=waits)
             if raw["state"] in ENDED:
                 if has_lost_result(job := Job.of(raw)):
                     log.warning("job %s completed, but its result is no longer stored; see `queue retention`", id)
                 return job
+            failures.report(raw)
             if (source := raw.get("dead_letter_of")) and not has_warned:
                 has_warned = True
                 message = "job %s failed in queue %s and moved to the dead-letter queue %s: still waiting for it to end there"
                 log.warning(message, id, source, raw.get("queue"))
             if until is not None and monotonic() >= until:
                 waited = milliseconds("timeout", timeout or 0) / 1000
-                raise TimeoutError(f"job {id} is still {raw['state']} after {waited:g} s; see `queue why {id}`")
+                cause = f" ({failures.last})" if failures.last else ""
+                raise TimeoutError(f"job {id} is still {raw['state']} after {waited:g} s{cause}; see `queue why {id}`")
 
     async def wait_all(self, jobs: Iterable[AsyncAdded | str], *, progress: bool = False) -> list[Job]:
         """Return all these jobs once they have ended, in their order, and show a bar if asked to."""
@@ -589,6 +595,8 @@ class AsyncClient:
     async def _job_after(self, last: AsyncClaimed | None, *queues: str, **claim: Any) -> AsyncClaimed:
         """Complete the last job of a loop unless it has ended, and wait for the next one."""
         claimed: list[AsyncClaimed] = []
+        if last is not None:
+            last._mark_done()
         if last is not None and not last.is_settled and last.lost is None:
             try:
                 asked = self._as_claim(queues, **claim)
@@ -597,6 +605,7 @@ class AsyncClient:
                 last.lost = "lost"
         while not claimed:
             claimed = await self.claim(*queues, wait=_WAIT_MAX, **claim)
+        claimed[0]._is_scoped = True
         return claimed[0]
 
     async def _pages(self, path: str, key: str, *query: str, limit: int | None = None) -> list[dict[str, Any]]:

@@ -251,6 +251,7 @@ class Claimed:
         return self._claimed.restarts
 
     def __enter__(self) -> Self:
+        self._claimed._is_scoped = True
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> bool | None:

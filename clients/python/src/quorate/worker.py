@@ -101,7 +101,8 @@ class Worker:
     The function gets a `Claimed`, or an `AsyncClaimed` if it is `async`. What it returns is the job's result, any JSON. If it
     raises, the job is tried again after its backoff; `Retry` and `Refuse` say otherwise. `concurrency` is how many jobs it
     has at a time: threads, or tasks. `drain` is how many seconds jobs that are under way may go on once it is told to end;
-    then they are requeued, and the attempt doesn't count. With `workflow`, the function follows the rules of workflows,
+    then they are requeued without using an attempt, but a job with `max_attempts=1` fails.
+    With `workflow`, the function follows the rules of workflows,
     and `changed` names the steps that a deploy has added or removed. `strict=False` means that every name has changed.
     With `burst`, it stops once no job is ready and none runs. It touches `liveness_file` every second, unless it is stuck.
     Calling the worker calls the function.
@@ -220,6 +221,7 @@ class Worker:
         """Work until the process is told to end, then finish the jobs that are under way.
 
         When it is told a second time, or after `drain` seconds, the jobs are requeued without using an attempt.
+        A running job with `max_attempts=1` fails instead.
         Raises `NotPermitted` when the servers refuse the access token, and its file has no other. Raises `RuntimeError` when
         too many functions go on beyond the time limits of their jobs.
         """
@@ -315,7 +317,7 @@ class _WorkerRun:
                 self._loop.call_soon_threadsafe(self._loop.call_later, self._worker._drain, self._on_drain_timeout)
 
     def give_up(self) -> None:
-        """Requeue all jobs, none of them with a counted attempt."""
+        """Requeue all jobs without a counted attempt, but fail the running jobs that must run only once."""
         self._end_drain()
         self._leave_all()
 
@@ -792,6 +794,7 @@ class _WorkerRun:
         finally:
             job._on_lose = None
             job._return()
+            job._mark_done()
             if caches := save_caches():
                 self._idle_caches.append(caches)
 
@@ -812,11 +815,13 @@ class _WorkerRun:
                 self._thread_caches[threading.get_ident()] = caches
             if not inspect.isawaitable(result):
                 job._return()
+                job._mark_done()
 
     def _may_begin(self, job: AsyncClaimed) -> bool:
-        # A job that was requeued at the end of the run must not begin either.
-        if not job._begin() or job.is_settled:
+        # A job that was lost, or requeued at the end of the run, must not begin either.
+        if not job._begin() or job.is_settled or job.lost is not None:
             job._return()
+            job._mark_done()
             return False
         self._has_begun = True
         if not job._is_quiet:
