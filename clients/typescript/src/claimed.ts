@@ -6,7 +6,7 @@ import { Checkpoints } from "./checkpoints.js";
 import type { ChildJob } from "./child-items.js";
 import type { Children } from "./children.js";
 import type { NextClaimOptions } from "./claims.js";
-import { ApiError, QuorateError, Refuse, Retry, Suspended, type PauseOptions } from "./errors.js";
+import { QuorateError, Refuse, Retry, Suspended, type PauseOptions } from "./errors.js";
 import { failureOf, type Failure } from "./failures.js";
 import { rethrowWithOptionNames } from "./field-names.js";
 import { redirectProperties } from "./foreign-members.js";
@@ -42,6 +42,7 @@ export interface ClaimingClient extends TracedClient {
   endAndClaim: (path: string, body: string, options: NextClaimOptions, onResponse?: (response: unknown) => void) => Promise<Claimed[]>;
   keep: (command: HeartbeatCommand) => void;
   drop: (job: Claimed) => void;
+  releaseCancelled: (job: Claimed) => Promise<void>;
   masked: (text: string) => string;
   warn: WarningHandler;
   replayCheckOf?: (id: string) => ReplayCheck | undefined;
@@ -115,6 +116,14 @@ export class Claimed {
   readonly #client: ClaimingClient;
   readonly #runState: RunStateSlot | undefined;
   #why: Why | undefined;
+  /** Whether the job was cancelled, even if it was lost for another reason first. */
+  #isCancelled = false;
+  /** Whether its function has ended, or will never begin. */
+  #isFinished = false;
+  /** How many loops and calls of `do` run it. */
+  #runsByHand = 0;
+  /** The release that tells the servers that a cancelled job has stopped. */
+  #stopReport: Promise<void> | undefined;
   #progress: unknown;
   /** Whether the last progress may still be on its way. */
   #hasNewProgress = false;
@@ -167,6 +176,9 @@ export class Claimed {
 
   /** Notes that the job is no longer this client's. */
   lose(why: Why): void {
+    this.#isCancelled ||= why === "cancel_requested";
+    void this.#reportStop();
+
     if (this.#deferredLosses !== undefined) {
       this.#deferredLosses.push(why);
       return;
@@ -243,10 +255,30 @@ export class Claimed {
     this.#workflow?.check();
   }
 
-  /** Marks the job's function as ended. For `Worker`. */
-  finish(): void {
+  /** Marks the job as running outside a worker, until `finish`. For `Client`. */
+  beginByHand(): void {
+    this.#runsByHand += 1;
+    if (this.#runsByHand === 1 && this.isHeld) this.#client.keep({ runByHand: this.token });
+  }
+
+  /** Ends what `beginByHand` began. A worker, or a loop around `do`, may still run the job. For `Client`. */
+  finishByHand(): Promise<void> | undefined {
+    this.#runsByHand -= 1;
+    return this.#runsByHand === 0 && this.#runState === undefined ? this.finish() : undefined;
+  }
+
+  /** Marks the job's function as ended. Returns the release of a cancelled job, which never rejects. For `Worker`. */
+  finish(): Promise<void> | undefined {
     this.onLose = undefined;
+    this.#isFinished = true;
     if (this.#runState !== undefined) Atomics.store(this.#runState.runStates, this.#runState.index, RunState.Over);
+    return this.#reportStop();
+  }
+
+  /** Releases a cancelled job once its function has ended. Its group, its dependents and its parent wait for that. */
+  #reportStop(): Promise<void> | undefined {
+    if (this.#isCancelled && this.#isFinished && !this.isSettled) this.#stopReport ??= this.#client.releaseCancelled(this);
+    return this.#stopReport;
   }
 
   /** Replaces the claim's dependencies by those with whole results. For `Worker`. */
@@ -275,16 +307,7 @@ export class Claimed {
   async #complete(result: unknown, follow?: RawJob[]): Promise<void> {
     const { body, noting } = this.#completion(result, follow);
     if (noting !== undefined) await noting;
-    try {
-      await this.#endBy(this.#client.settle(body, follow));
-    } catch (error) {
-      // The job isn't at fault, and its slot may be needed to drain that queue.
-      const ageMs = Date.now() - Number(this.job.raw["added_at_ms"]);
-      if (error instanceof ApiError && error.code === "queue_full" && ageMs < 86_400_000 && this.job.raw["max_attempts"] !== 1) {
-        await this.release(Math.min(Math.max(Math.round(ageMs / 2), 5000), 600_000), { reason: error.message });
-      }
-      throw error;
-    }
+    await this.#endBy(this.#client.settle(body, follow));
   }
 
   /** Ends the attempt. The job is tried again after its backoff or `retryInMs`, unless `retry` is false. It can pause its share. */
@@ -296,6 +319,15 @@ export class Claimed {
     const failure = { ...how, error };
     this.failedWith = error;
     this.#noteFailure(failure, await this.#call("/work/fail", this.#failure(failure)));
+  }
+
+  /** Reports the attempt as lost, or fails a job that has only one attempt. It doesn't wait for steps. For `Worker` and `Client`. */
+  async interrupt(error: string): Promise<void> {
+    if (this.#workflow) await this.#workflow.flush();
+    const failure = { error, retry: this.job.raw["max_attempts"] !== 1 };
+    this.failedWith = error;
+    const response = await this.#call("/work/fail", { ...this.#failure(failure), interrupted: failure.retry || undefined });
+    this.#noteFailure(failure, response);
   }
 
   /**
@@ -435,6 +467,15 @@ export class Claimed {
    * attempt, as in a worker, and is thrown here as well. If the job is released to wait, this returns `undefined`.
    */
   async do<Result>(work: () => Result | Promise<Result>): Promise<Result> {
+    this.beginByHand();
+    try {
+      return await this.#do(work);
+    } finally {
+      await this.finishByHand();
+    }
+  }
+
+  async #do<Result>(work: () => Result | Promise<Result>): Promise<Result> {
     let result: Result;
     try {
       result = await this.enter(work);

@@ -11,6 +11,7 @@ import { Claimed, currentJob } from "./claimed.js";
 import { asClaim, type ClaimOptions, type NextClaimOptions } from "./claims.js";
 import { readOmitted } from "./dependencies.js";
 import { ApiError, type ErrorBody } from "./errors.js";
+import { FailedAttempts, lastFailureOf } from "./failed-attempts.js";
 import { rethrowWithOptionNames, withOptionNames } from "./field-names.js";
 import { asQuery, asWhere, errorGroupOf, type ErrorGroup, type JobFilter } from "./filters.js";
 import { checkAddArguments, redirectMethods, redirectProperties } from "./foreign-members.js";
@@ -38,8 +39,13 @@ import { ServerPool, type CallOptions } from "./servers.js";
 import { now, pause } from "./stopwatch.js";
 import { tracedSend, type Tracer } from "./tracer.js";
 
-/** How long one request waits for a job, or for the end of one, ms: the servers' longest. */
+/** How long one request waits for a job, ms: the servers' longest. */
 const WAIT_MAX = 60_000;
+/** How long the first request waits for the end of a job, and the longest, ms. Each response shows the failed attempts. */
+const WAIT_SLICE_MIN = 1000;
+const WAIT_SLICE_MAX = 15_000;
+/** How long the release of a cancelled job is repeated, ms. Without it, the job's followers wait for the end of its lease. */
+const CANCELLED_RELEASE_TIMEOUT = 5000;
 /** How long ends of jobs are gathered before the heartbeater is notified, ms. */
 const DROP_BATCH_DELAY = 50;
 /** How many jobs `waitAll` asks for at a time. */
@@ -259,25 +265,28 @@ export class Client {
     return raw && jobOf(raw as RawJob);
   }
 
-  /** A job once it has ended. Throws when it has not within `timeoutMs`. */
+  /** A job once it has ended. Warns of its failed attempts meanwhile. Throws when it has not ended within `timeoutMs`. */
   async wait(id: string, options: WaitOptions = {}): Promise<Job> {
     checkOptions(options, { timeoutMs: "any", signal: "any" }, "wait and result", this.warn);
     const { timeoutMs = Infinity, signal } = options;
     const until = now() + checkedNumber("timeoutMs", timeoutMs);
+    const failedAttempts = new FailedAttempts(this.warn);
     let hasWarned = false;
-    for (;;) {
-      const longest = Math.min(WAIT_MAX, Math.max(until - now(), 0));
+    for (let sliceMs = WAIT_SLICE_MIN; ; sliceMs = Math.min(sliceMs * 2, WAIT_SLICE_MAX)) {
+      const longest = Math.min(sliceMs, Math.max(until - now(), 0));
       const raw = (await WAIT_LIMITER.take(longest, (waitsMs) =>
         this.#call("GET", `${jobPath("get", id)}?wait_ms=${waitsMs}`, undefined, { waitsMs, signal }),
       )) as RawJob;
       const job = jobOf(raw);
       if (lacksResult(job)) this.warn(resultRemoved(id));
       if (hasEnded(raw.state)) return job;
+
+      failedAttempts.report(job);
       if (job.deadLetterOf !== undefined && !hasWarned) {
         hasWarned = true;
         this.warn(`job ${id} failed in queue ${job.deadLetterOf} and moved to the dead-letter queue ${job.queue}: still waiting for it to end there`);
       }
-      if (now() >= until) throw new Error(`job ${id} is still ${job.state} after ${timeoutMs / 1000} s; see \`queue why ${id}\``);
+      if (now() >= until) throw new Error(`job ${id} is still ${job.state} after ${timeoutMs / 1000} s${lastFailureOf(job)}; see \`queue why ${id}\``);
     }
   }
 
@@ -497,18 +506,20 @@ export class Client {
 
   /**
    * One job after the other, for ever: `for await (const job of client.jobs("mail"))`. A job that the loop has not ended is
-   * complete when it asks for the next one. When the loop is left, by `break` or an error, the job is requeued as a failed
+   * complete when it asks for the next one. When the loop is left, by `break` or an error, the job is requeued as a lost
    * attempt. `Claimed.do` tells the two apart.
    */
   async *jobs(...queues: string[]): AsyncGenerator<Claimed, never, undefined> {
     for (;;) {
       for (const job of await this.claim({ ...(queues.length > 0 && { queues }), waitMs: WAIT_MAX })) {
         let isLeft = true;
+        job.beginByHand();
         try {
           yield job;
           isLeft = false;
         } finally {
-          if (job.isHeld) await (isLeft ? job.fail("the loop exited before the job was finished", { retryInMs: 0 }) : completeOrLose(job));
+          await job.finishByHand();
+          if (job.isHeld) await (isLeft ? job.interrupt("the loop exited before the job was finished") : completeOrLose(job));
         }
       }
     }
@@ -594,6 +605,16 @@ export class Client {
     setTimeout(() => {
       this.#heartbeater?.send({ drop: this.#gone.splice(0) });
     }, DROP_BATCH_DELAY);
+  }
+
+  /** @internal Tells the servers that a cancelled job has stopped. Never rejects. For `Claimed`. */
+  async releaseCancelled({ id, token }: Claimed): Promise<void> {
+    this.#held.delete(token);
+    this.#heartbeater?.send({ drop: [token] });
+
+    // The usual response is `stale_token`.
+    const signal = AbortSignal.timeout(CANCELLED_RELEASE_TIMEOUT);
+    await this.call("POST", "/work/release", { work_id: id, token }, { signal }).catch(() => undefined);
   }
 
   /** Its servers, or the one for tests. The jobs of the others are lost then. */

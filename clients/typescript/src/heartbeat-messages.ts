@@ -60,6 +60,8 @@ export interface HeartbeatCommand {
   runStates?: SharedRunStates | undefined;
   /** Keep a long poll open even without jobs, and set the run state once it is sent. `false` ends that. */
   expectJobs?: RunStateSlot | false;
+  /** A function runs for this job outside a worker, until its `drop`. */
+  runByHand?: number;
   /** Let these go. */
   drop?: number[];
   /** Report this with a heartbeat at once, and set the run state when a server has responded. */

@@ -3,6 +3,7 @@
 // While a job is held, a long poll also waits at a server for changes to it: a cancelled job is known at once. That its connection is
 // open tells the servers that this worker lives. A worker polls from before its first claim, so that it can't die unnoticed with a job.
 
+import { CancelledLeases } from "./cancelled-leases.js";
 import { RunState, runStateAt, replace, setIfOpen, type LostLease, type HeartbeatCommand, type RunStateSlot } from "./heartbeat-messages.js";
 import { OutputSender } from "./output-sender.js";
 import { PendingSaveWatcher } from "./pending-saves.js";
@@ -57,12 +58,16 @@ export interface Lease {
   limitAt: number;
   /** Its run state, if a worker has claimed it. */
   runState: RunStateSlot | undefined;
+  /** Whether `Claimed.do` or a loop runs the job. */
+  isRunByHand?: boolean;
   /** It is extended no earlier: a call is under way that does so, or the last one failed just now. */
   notBefore: number;
   /** When it gets an early heartbeat: it may have been lost between two long polls, or be shown as `claimed`. */
   checkAt: number;
   progress?: { value: unknown; acknowledged: RunStateSlot | undefined };
 }
+
+type ListedLease = Pick<Lease, "id" | "token" | "progress">;
 
 interface LeaseStatus {
   token: number;
@@ -96,6 +101,10 @@ export class Heartbeater {
   readonly #requeuer: Requeuer;
   readonly #output: OutputSender;
   readonly #saves = new PendingSaveWatcher((body) => this.#call("/work/save", body, [200, 400, 404, 409, 413]));
+  readonly #cancelled = new CancelledLeases(async (leases) => {
+    const response = await this.#heartbeat(() => leases);
+    return response?.items;
+  });
   readonly #closing = new AbortController();
   #timer: ReturnType<typeof setTimeout> | undefined;
   #isBeating = false;
@@ -134,9 +143,14 @@ export class Heartbeater {
   }
 
   /** Executes a command. */
-  send({ claim, runStates, output, flush, expectJobs, pendingSave, ...command }: HeartbeatCommand): void {
+  send({ claim, runStates, output, flush, expectJobs, pendingSave, runByHand, ...command }: HeartbeatCommand): void {
     if (pendingSave !== undefined) {
       this.#saves.watch(pendingSave);
+      return;
+    }
+    if (runByHand !== undefined) {
+      const running = this.#leases.get(runByHand) ?? this.#cancelled.get(runByHand);
+      if (running !== undefined) running.isRunByHand = true;
       return;
     }
     if (output !== undefined) {
@@ -158,6 +172,7 @@ export class Heartbeater {
     }
     for (const token of command.drop ?? []) {
       this.#leases.delete(token);
+      this.#cancelled.forget(token);
       this.#requeuer.forget(token);
       this.#output.end(token);
     }
@@ -173,6 +188,7 @@ export class Heartbeater {
   close(): void {
     this.#expectsJobs = false;
     this.#leases.clear();
+    this.#cancelled.close();
     this.#requeuer.close();
     this.#output.close();
     this.#saves.close();
@@ -291,6 +307,10 @@ export class Heartbeater {
     const lease = this.#leases.get(token);
     if (lease === undefined) return;
     this.#leases.delete(token);
+    if (why === "cancel_requested") {
+      delete lease.progress;
+      this.#cancelled.add(lease);
+    }
     this.#callbacks.onLost({ token, why });
     if (lease.runState === undefined || lease.limitAt === Infinity) return;
     const hasEnded = why === "lost" || why === "expired";
@@ -309,8 +329,8 @@ export class Heartbeater {
   }
 
   /** Extends leases; `undefined` when no server responds. */
-  async #heartbeat(leases: (attempt: number) => Lease[], waitsMs?: number): Promise<HeartbeatResponse | undefined> {
-    const itemOf = ({ id, token, progress }: Lease): object => ({ work_id: id, token, ...(progress && waitsMs === undefined && { progress: progress.value }) });
+  async #heartbeat(leases: (attempt: number) => ListedLease[], waitsMs?: number): Promise<HeartbeatResponse | undefined> {
+    const itemOf = ({ id, token, progress }: ListedLease): object => ({ work_id: id, token, ...(progress && waitsMs === undefined && { progress: progress.value }) });
     const body = (attempt: number): string => JSON.stringify({ node_id: this.#settings.nodeId, items: leases(attempt).map(itemOf), wait_ms: waitsMs });
     const response = await this.#call("/work/heartbeat", body, [200, 400, 413], waitsMs);
     return response && (response.status === 200 ? { items: [], ...(JSON.parse(response.body) as object) } : { items: [], refused: fieldOf(response) });

@@ -14,7 +14,7 @@ import { now } from "./stopwatch.js";
 const NAMES_MAX = 1000;
 const BYTES_MAX = 1 << 20;
 /** The attempts of a step whose job has no limit. */
-const STEP_ATTEMPTS = 3;
+const STEP_ATTEMPTS = 25;
 
 /** What a test sends to its jobs. */
 export interface InlineInputs {

@@ -26,7 +26,7 @@ const RUNS_MAX = 100_000;
 /** The most jobs that a server takes in one batch. */
 const BATCH_MAX = 1000;
 const BATCH_TYPE = "quorate.batch";
-const DEFAULTS = { queue: "default", work_type: "default", priority: 50, tags: {}, token: 0, max_attempts: 3 };
+const DEFAULTS = { queue: "default", work_type: "default", priority: 50, tags: {}, token: 0, max_attempts: 25 };
 
 /** The options of `App.inline`. */
 export interface InlineOptions extends InlineInputs {

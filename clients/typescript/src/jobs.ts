@@ -42,7 +42,7 @@ export interface JobOptions {
   runAt?: Date;
   /** How long a worker holds it without a sign of life. */
   leaseMs?: number;
-  /** How many times it may be tried: 3, which takes about three seconds with the default backoff. */
+  /** How many times it may be tried: 25, which takes about 84 minutes with the default backoff. */
   maxAttempts?: number;
   /** Retries it for at least this long, counting only the backoff delays. Use it instead of `maxAttempts`. */
   retryForMs?: number;

@@ -18,7 +18,7 @@ const ATTEMPTS_MAX = 1000;
 
 /** The options of a workflow's step. */
 export interface StepOptions<Keeps extends boolean = boolean> {
-  /** How often the step is tried, from 1 to 1,000. By default the job's limit, or 3 if it has none. With 1, a crash during the step fails the job. */
+  /** How often the step is tried, from 1 to 1,000. By default the job's limit, or 25 if it has none. With 1, a crash during the step fails the job. */
   maxAttempts?: number | undefined;
   /** With false, the step saves and returns `null`, whatever its function returns. */
   result?: Keeps | undefined;

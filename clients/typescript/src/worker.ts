@@ -55,11 +55,13 @@ const FLUSH_TIMEOUT = 5000;
 /** How long a worker waits for `onError`, and for its cleanup if the process must end now, ms. */
 const HANDLER_TIMEOUT = 2000;
 
+const INTERRUPTED = "the worker stopped while the job was running, and the job has only one attempt";
+
 /** The options of a worker. */
 export interface WorkerOptions extends WorkflowOptions, Pick<ClaimOptions, "types" | "leaseMs" | "capacity" | "rank" | "dependencies"> {
   /** How many jobs it has at a time: 1. */
   concurrency?: number;
-  /** How long running jobs may go on once the worker is told to stop; then they are requeued, uncounted. For ever, unless it says so. */
+  /** How long running jobs may go on once the worker is told to stop; then they are requeued, or fail with `maxAttempts: 1`. No limit by default. */
   drainMs?: number;
   /**
    * Whether the process is killed when a function still blocks the event loop 3 s after its job's time limit: true for the
@@ -161,7 +163,7 @@ export class Worker {
 
   /**
    * Works until it is stopped: in Node, by SIGTERM and Ctrl-C as well. A second signal requeues the running jobs,
-   * uncounted, and ends the program.
+   * uncounted, and ends the program. Jobs with `maxAttempts: 1` fail instead.
    */
   run(): Promise<void>;
   async run(options?: object): Promise<void> {
@@ -328,6 +330,7 @@ export class Worker {
         const job = ready.shift();
         if (job === undefined) break;
         if (!job.begin(runState)) {
+          void this.#track(finishIfCancelled(job));
           // It has waited too long, so the jobs aren't as short as they were.
           this.#meanDurationMs = Math.max(this.#meanDurationMs, PREFETCH_WINDOW * 10);
           continue;
@@ -359,7 +362,9 @@ export class Worker {
 
   async #requeueRunning(): Promise<void> {
     const held = Array.from(this.#underWay.keys()).filter((job) => job.isHeld);
-    await finishesWithin(REQUEUE_TIMEOUT, requeue(held, { reason: STOPPING }));
+    // A job with one attempt must not run twice.
+    const end = (job: Claimed): Promise<void> => (job.job.raw["max_attempts"] === 1 ? job.interrupt(INTERRUPTED) : job.release(0, { reason: STOPPING }));
+    await finishesWithin(REQUEUE_TIMEOUT, Promise.allSettled(held.map(end)));
     for (const job of held) job.lose("released");
   }
 
@@ -431,7 +436,7 @@ export class Worker {
   async #do(job: Claimed, end: (job: Claimed, how: JobOutcome) => Promise<void>): Promise<void> {
     if (this.#tasks?.has(job.job.type) === false) {
       if (this.#typeLists.length === 0 && !this.#options.types) this.#typeLists = typeLists([...this.#tasks.keys()]);
-      job.finish();
+      await job.finish();
       return releaseWithoutTask(job, this.#warn);
     }
     const begun = performance.now();
@@ -465,7 +470,8 @@ export class Worker {
       if (saving) await saving;
       onEnd(failureOf(thrown));
     } finally {
-      job.finish();
+      const stopReport = job.finish();
+      if (stopReport) void this.#track(stopReport);
       clearTimeout(late);
     }
   }
@@ -527,9 +533,14 @@ function mayWait({ isLastAttempt, job: { raw } }: Claimed): boolean {
   return !(isLastAttempt || Number(raw["lease_ms"]) < LEASE_MIN);
 }
 
-/** Requeues jobs that this worker hasn't begun, or won't end. */
+/** Requeues jobs that this worker hasn't begun. */
 async function requeue(jobs: Claimed[], options: ReleaseOptions): Promise<void> {
-  await Promise.allSettled(jobs.filter((job) => job.isHeld).map((job) => job.release(0, options)));
+  await Promise.allSettled(jobs.map((job) => (job.isHeld ? job.release(0, options) : finishIfCancelled(job))));
+}
+
+/** Tells the servers that a job won't begin, if it was cancelled. */
+async function finishIfCancelled(job: Claimed): Promise<void> {
+  if (job.lost === "cancel_requested") await job.finish();
 }
 
 /** Whether something is over in time. */

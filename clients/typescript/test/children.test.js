@@ -31,7 +31,7 @@ function setUp(context, { intercept, ...settings } = {}) {
   const [queue, warnings] = [`q${queues++}`, []];
   const app = new App({ onWarning: (message) => warnings.push(message), onError: () => undefined, onInfo: () => undefined, ...settings });
   const define = app.task.bind(app);
-  app.task = (type, work, options) => define(type, work, { queue, backoff: { initialMs: 1 }, ...options });
+  app.task = (type, work, options) => define(type, work, { queue, maxAttempts: 3, backoff: { initialMs: 1 }, ...options });
   if (intercept) {
     const call = app.client.call.bind(app.client);
     app.client.call = async (method, path, body, options) => intercept(path.split(/[/?]/)[2], (sent = body) => call(method, path, sent, options), body);
@@ -332,13 +332,12 @@ describe("on a server", { concurrency: 4 }, () => {
     await assert.rejects(added.result(SOON), /result of job gone is omitted: a claim has at most 1 MiB/);
   });
 
-  test("a job is released if its follow-ups overfill a queue", async () => {
+  test("follow-ups may overfill a queue", async () => {
     await client.setQueue("tight", { maxJobs: 1 });
     await client.add(null, { queue: "tight" });
     const complete = async (count) => (await client.claim({ queues: ["tight"] }))[0].complete(null, Array(count).fill({ queue: "tight" }));
-    for (const count of [1000, 3]) await complete(count);
-    await assert.rejects(complete(2), { code: "queue_full" });
-    assert.equal(await client.count({ queue: "tight", state: "scheduled" }), 1);
+    for (const count of [1000, 3, 2]) await complete(count);
+    assert.equal(await client.count({ queue: "tight", state: "pending" }), 1003);
   });
 
   test("a claim and a worker read the results that the server omits", async (context) => {

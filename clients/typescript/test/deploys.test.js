@@ -23,7 +23,7 @@ describe("a workflow", () => {
   /** Runs `parent` in a queue of its own. A job with a payload is its child. */
   async function start(context, parent, child, options) {
     const [queue, { run, warnings, errors }] = [`deploys-${queues++}`, watched(context)];
-    const added = await client.add(null, { queue, backoff: { initialMs: 1 } });
+    const added = await client.add(null, { queue, maxAttempts: 3, backoff: { initialMs: 1 } });
     const work = (job) => (job.payload === null ? parent(job, (payload) => ({ queue, payload })) : child(job.payload));
     const stop = run(queue, work, { workflow: true, ...options });
     const deploy = async (change) => {

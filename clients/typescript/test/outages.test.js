@@ -217,6 +217,7 @@ describe("outages", { concurrency: true }, () => {
     const [server, warnings] = [await scripted(context, { respond: () => [200, states.shift()] }), []];
     assert.equal((await clientOf([server], { onWarning: (warning) => warnings.push(warning) }).wait("a")).result, 1);
     assert.deepEqual(warnings, ["job a failed in queue mail and moved to the dead-letter queue dead: still waiting for it to end there"]);
-    assert.ok(server.calls.every(({ line }) => line.includes("wait_ms=60000")), "the warning costs no extra request");
+    const slices = server.calls.map(({ line }) => Number(/wait_ms=(\d+)/.exec(line)?.[1]));
+    assert.deepEqual(slices, slices.map((_, index) => Math.min(1000 * 2 ** index, 15_000)), "the warning costs no extra request");
   });
 });

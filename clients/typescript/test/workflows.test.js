@@ -27,7 +27,7 @@ const failedSteps = async (id) => Object.fromEntries((await client.get(id)).save
 
 /** Adds a job to a queue of its own, and starts a worker. */
 async function start(context, id, work, { intercept, changed, ...options } = {}) {
-  const added = await client.add(null, { id, queue: id, backoff: { initialMs: 10 }, ...options });
+  const added = await client.add(null, { id, queue: id, maxAttempts: 3, backoff: { initialMs: 10 }, ...options });
   const { run, ...seen } = watched(context, intercept);
   return { ...seen, stop: run(id, work, { ...WORKFLOW, changed }), result: () => added.result({ timeoutMs: 30_000 }) };
 }
