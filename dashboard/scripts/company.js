@@ -15,7 +15,8 @@ const QUEUES = {
     job(n) {
       const shop = pick(SHOPS);
       const payload = { url: `https://hooks.${shop}.example/orders`, event: "order.paid", order: n, total: between(900, 48_000) / 100 };
-      return { work_id: `hook-${n}`, work_type: "deliver_webhook", share: shop, tags: { shop }, backoff: { initial_ms: 1_000 }, payload };
+      const retries = { max_attempts: 3, backoff: { initial_ms: 1_000 } };
+      return { work_id: `hook-${n}`, work_type: "deliver_webhook", share: shop, tags: { shop }, ...retries, payload };
     },
     async work({ tags, payload }) {
       await sleep(between(40, 500));

@@ -12,7 +12,7 @@ export const LIMITS = {
   rate_per_second: { label: "Jobs per second", flag: "rate", unset: "no limit" },
   max_jobs: { label: "Unfinished jobs", flag: "max-jobs", unset: "no limit" },
   max_bytes: { label: "Payload bytes", flag: "max-bytes", unset: "no limit" },
-  max_attempts: { label: "Attempts per job", flag: "max-attempts", unset: "3" },
+  max_attempts: { label: "Attempts per job", flag: "max-attempts", unset: "25" },
   share_max_leased: { label: "Concurrency per share", flag: "share-max-leased", unset: "no limit" },
   share_rate: { label: "Rate per share", flag: "share-rate", unset: "no limit" },
   max_age_ms: { label: "Give up at the age of", flag: "max-age", unset: "no limit" },
