@@ -7,8 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use queue::{
-    Delay, Grant, JobId, JobState, MAX_ATTEMPTS_DEFAULT, OnDependencyFailure, OnDuplicate, Token,
-    WaitStatus,
+    Delay, Grant, JobId, JobState, OnDependencyFailure, OnDuplicate, Token, Version, WaitStatus,
 };
 
 use crate::{
@@ -62,6 +61,10 @@ pub(crate) enum Invariant {
     JobsKeepToOnePath,
     /// S34: a step with one attempt starts once, unless the job is retried.
     SingleAttemptsStartOnce,
+    /// S35: a worker holds at most one job that was lost twice in a row.
+    SuspectsRunApart,
+    /// S36: no job of its group, no dependent and no parent goes on while a cancelled job may still run.
+    CancelledRunsEndFirst,
 }
 
 /// The earliest time at which the work of an add may expire.
@@ -96,6 +99,8 @@ pub(crate) enum Fact {
     Refused,
     /// Its last attempt has saved something new.
     Advanced,
+    /// Its last attempt that started was lost.
+    Lost,
     /// Its worker has restarted it.
     Restarted,
     /// It has acted on outcomes that aren't saved.
@@ -220,6 +225,10 @@ pub(crate) struct Job {
     /// Its attempt limit; `None` if its age is the limit.
     pub(crate) limit: Option<u32>,
     pub(crate) attempts: u32,
+    /// How many of its last attempts were lost, and counted.
+    pub(crate) losses_in_a_row: u32,
+    /// Until when its handler may run, although it was cancelled.
+    pub(crate) runs_until: u64,
     /// When it last became due at a user's request.
     pub(crate) due_at: u64,
     /// The end of the delay that a user gave it before its first attempt.
@@ -305,8 +314,11 @@ impl Job {
 
     /// Notes a lease that was lost before its `run_max`.
     pub(crate) fn lose_lease(&mut self, version: u32, now: u64) {
+        self.losses_in_a_row += 1;
+        self.facts.insert(Fact::Lost);
         if self.is(Fact::Advanced) && self.limit != Some(1) {
             self.attempts -= 1;
+            self.losses_in_a_row = 0;
             self.interrupt(version, now);
         }
     }
@@ -323,6 +335,7 @@ impl Job {
         self.facts
             .retain(|it| ![Fact::Final, Fact::Replaced, Fact::Refused, Fact::Unsaved].contains(it));
         self.facts.insert(Fact::Requeued);
+        self.losses_in_a_row = 0;
         self.saved.iter_mut().for_each(Saved::begin_anew);
         self.source.take_if(|_| self.queue != Queue::Dead);
         (self.attempts, self.not_before, self.unstarted) = (0, 0, vec![self.deadline()]);
@@ -379,6 +392,7 @@ const LIFETIME_MAX_MS: u64 = 6000;
 #[derive(Debug, Default)]
 pub(crate) struct Expectations {
     pub(crate) now: u64,
+    pub(crate) version: Version,
     pub(crate) jobs: Vec<Job>,
     pub(crate) queues: [QueueSettings; 3],
     /// Whether a rate period began on log version 6, which counts other claims.
@@ -451,8 +465,10 @@ impl Expectations {
                 effects: [].into(),
                 unstarted: vec![],
                 limit: (deadline != Deadline::ByAge)
-                    .then(|| add.job.max_attempts.unwrap_or(MAX_ATTEMPTS_DEFAULT)),
+                    .then(|| add.job.max_attempts.unwrap_or(self.version.default_attempts())),
                 attempts: 0,
+                losses_in_a_row: 0,
+                runs_until: 0,
                 due_at,
                 delayed_until: due_at,
                 not_before: 0,
@@ -542,6 +558,9 @@ impl Expectations {
         let queue = &mut self.queues[job.queue as usize];
         (job.state, job.attempts) = (JobState::Claimed, job.attempts + 1);
         job.facts.remove(&Fact::Advanced);
+        if !job.facts.remove(&Fact::Lost) {
+            job.losses_in_a_row = 0;
+        }
         let mut is_allowed = now >= job.not_before;
         for throttle in
             [Some(&mut queue.whole), job.add.conditions.share.as_ref().map(|_| &mut queue.share)]
@@ -568,6 +587,8 @@ impl Expectations {
             self.check_attempt(position, grant);
             self.check_payload(position, serial_of(&grant.payload));
             self.check_group(position);
+            self.check_suspects(position);
+            self.check_cancelled_runs(position);
         }
     }
 
@@ -638,12 +659,55 @@ impl Expectations {
         );
     }
 
+    /// One worker makes all claims. A shortage makes no suspects.
+    fn check_suspects(&mut self, position: usize) {
+        let is_suspect = |job: &Job| {
+            job.is_leased()
+                && job.losses_in_a_row >= 2
+                && job.source.is_none()
+                && !job.is(Fact::Legacy)
+                && !job.effects.contains(&Feature::Shortage)
+        };
+        let holds = self.version < Version::TENTH
+            || self.jobs.iter().filter(|job| is_suspect(job)).count() <= 1;
+        self.require_of(position, Invariant::SuspectsRunApart, holds, "ran beside another suspect");
+    }
+
+    fn check_cancelled_runs(&mut self, position: usize) {
+        let job = &self.jobs[position];
+        let mut running = self.jobs.iter().enumerate().filter(|(_, it)| it.runs_until > self.now);
+        let is_awaited = |(index, other): (usize, &Job)| {
+            let is_required = job.parents.contains(&index)
+                && job.add.conditions.depends_min.is_none()
+                && !job.overridden.contains(&index);
+            let has_not_moved = !job.is(Fact::Requeued) && !other.is(Fact::Requeued);
+            has_not_moved && (is_required || share_a_group(job, other))
+        };
+        let holds = !running.any(is_awaited);
+        self.require_of(
+            position,
+            Invariant::CancelledRunsEndFirst,
+            holds,
+            "ran beside a cancelled job",
+        );
+    }
+
+    /// Whether a cancelled attempt of this job, or of a descendant, may still run.
+    pub(crate) fn has_cancelled_run(&self, position: usize) -> bool {
+        let job = &self.jobs[position];
+        let mut children = job.sets.iter().flat_map(|set| set.children.iter().flatten());
+        job.runs_until > self.now || children.any(|child| self.has_cancelled_run(*child))
+    }
+
     /// Notes that a claim got nothing.
     pub(crate) fn on_empty_claim(&mut self, queue: Queue, has_gpu: bool) {
+        let may_be_suspect = |job: &Job| self.version >= Version::TENTH && job.losses_in_a_row > 0;
+        let holds_suspect = self.jobs.iter().any(|job| job.is_leased() && may_be_suspect(job));
         for position in 0..self.jobs.len() {
             let (job, settings) = (&self.jobs[position], &mut self.queues[queue as usize]);
             let could_run = (job.queue, job.state) == (queue, JobState::Pending)
                 && job.add.job.group.is_none()
+                && !(holds_suspect && job.losses_in_a_row > 0)
                 && (has_gpu || job.add.conditions.needs.is_empty())
                 && settings.whole.allows(self.now)
                 && (job.add.conditions.share.is_none() || settings.share.allows(self.now));
@@ -679,7 +743,7 @@ impl Expectations {
         } else if is_retried
             && job.source.is_none()
             && job.limit.is_none()
-            && job.attempts > 2 * MAX_ATTEMPTS_DEFAULT
+            && job.attempts > 2 * self.version.default_attempts()
         {
             let holds = now <= job.extended_at + LIFETIME_MAX_MS;
             self.require_of(
@@ -724,7 +788,7 @@ impl Expectations {
                 (Invariant::NoSilentLoss, job.unstarted.iter().all(has_passed), Some(expiry))
             }
             JobState::Failed if was_leased => {
-                let of_queue = job.is(Fact::Ageless).then_some(MAX_ATTEMPTS_DEFAULT);
+                let of_queue = job.is(Fact::Ageless).then_some(self.version.default_attempts());
                 let limits = [job.limit.or(of_queue), settings.dead_letters_after];
                 let is_spent = limits.into_iter().flatten().any(|limit| job.attempts >= limit);
                 (

@@ -59,6 +59,7 @@ struct Delivery {
     job: usize,
     queue: Queue,
     holding: LeaseRef,
+    deadline: u64,
     has_started: bool,
     is_held: bool,
     /// Whether the job's history has dropped the attempt, in a shortage or with its retention.
@@ -81,6 +82,8 @@ struct Run {
     version: u32,
     users: Expectations,
     deliveries: Vec<Delivery>,
+    /// The leases of cancelled jobs whose handlers haven't reported.
+    cancelled: Vec<LeaseRef>,
     calls: Vec<Call>,
     sent: BTreeSet<Feature>,
     adds: usize,
@@ -187,7 +190,9 @@ impl Run {
             return None;
         }
         self.sent.extend(commands.iter().flat_map(features::of_command));
-        calls::apply(&mut self.state, self.users.now, commands)?.ok()
+        let result = calls::apply(&mut self.state, self.users.now, commands);
+        self.users.version = Version(self.state.version());
+        result?.ok()
     }
 
     /// Sends a call that may be repeated later.
@@ -260,7 +265,11 @@ impl Run {
                 self.deliveries.iter_mut().rev().filter(|it| it.job == position).enumerate()
             {
                 delivery.is_forgotten |= age > 0 && (has_ended && self.is_short || why.is_none());
-                if has_ended && std::mem::take(&mut delivery.is_held) && !job.is(Fact::Final) {
+                let was_held = has_ended && std::mem::take(&mut delivery.is_held);
+                if was_held && job.is(Fact::Final) && self.state.version() >= 10 {
+                    job.runs_until = job.runs_until.max(delivery.deadline);
+                    self.cancelled.push(delivery.holding.clone());
+                } else if was_held && !job.is(Fact::Final) {
                     job.effects.insert(Feature::LostLeases);
                     if job.add.conditions.run_max_ms.is_some() {
                         job.effects.insert(Feature::RunMax);
@@ -370,6 +379,7 @@ impl Run {
                 job,
                 queue,
                 holding,
+                deadline: grant.deadline.0,
                 has_started: starts,
                 is_held: true,
                 is_forgotten: false,
@@ -383,6 +393,17 @@ impl Run {
             (0..self.deliveries.len()).filter(|it| fits(&self.deliveries[*it])).collect();
         if let Some(position) = position.checked_rem(held.len()) {
             self.end_delivery(held[position], end);
+        } else {
+            self.report_cancelled();
+        }
+    }
+
+    /// Lets the handlers of all cancelled jobs end.
+    fn report_cancelled(&mut self) {
+        for holding in std::mem::take(&mut self.cancelled) {
+            let position = self.users.position(&holding.job);
+            self.users.jobs[position].runs_until = 0;
+            self.send(vec![Command::Release(Release { holding, delay_ms: 0 })]);
         }
     }
 
@@ -400,6 +421,7 @@ impl Run {
         };
         let release = |delay_ms| Command::Release(Release { holding: holding.clone(), delay_ms });
         job.unstarted.retain(|_| end == End::Unstarted);
+        job.facts.extend((end == End::Unstarted).then_some(Fact::Lost));
         let is_snooze = matches!(end, End::Snooze(1..) | End::RetryAfter { counts: false, .. });
         if is_snooze {
             job.snooze_steps(holding.token);
@@ -658,6 +680,8 @@ impl Run {
             && self.users.jobs.iter().any(|job| !job.state.is_terminal())
         {
             let before = self.deliveries.len();
+            self.report_cancelled();
+            self.read();
             for queue in Queue::ALL {
                 if self
                     .users

@@ -8,8 +8,8 @@ use crate::{
     expectations::{
         Cascade, ChildSet, Fact,
         Invariant::{
-            CallbacksComeLast, CountsAreExact, NoOrphans, OutcomesReplay, ParentsWake,
-            RetriesReachChildren, SetsLeave,
+            CallbacksComeLast, CancelledRunsEndFirst, CountsAreExact, NoOrphans, OutcomesReplay,
+            ParentsWake, RetriesReachChildren, SetsLeave,
         },
     },
     features::Feature,
@@ -18,6 +18,8 @@ use crate::{
 
 /// No further set is begun once a history has this many jobs.
 const JOBS_MAX: usize = 14;
+/// How long a parent is released while its descendants stop.
+const STOP_POLL_MS: u64 = 500;
 
 impl Run {
     /// Plays `job.gather` under one of the current leases.
@@ -64,6 +66,10 @@ impl Run {
         // Only the holder can repeat a call that didn't release the job.
         self.calls.pop_if(|_| status != WaitStatus::Waiting);
         let (is_over, rows) = (self.is_over(parent, set), self.rows_of(parent, set));
+        let has_cancelled_run = self.users.has_cancelled_run(parent);
+        let children = self.users.jobs[parent].sets[set].children.iter().flatten();
+        let has_running_child = children.copied().any(|child| self.users.has_cancelled_run(child));
+        let awaits_stops = self.state.version() >= 10;
         let (now, job) = (self.users.now, &mut self.users.jobs[parent]);
         if let Some((first, _)) = job.sets[set].outcome {
             self.users.require_of(parent, OutcomesReplay, status == first, "got another outcome");
@@ -73,15 +79,21 @@ impl Run {
             job.saved.sort_by_key(|it| it.name == name);
             now + timeout_ms
         });
+        let is_due = is_over || timeout_at <= now;
         let (invariant, holds) = match status {
+            WaitStatus::Waiting if is_due => {
+                (ParentsWake, awaits_stops && (has_cancelled_run || !is_over))
+            }
+            WaitStatus::Waiting => (ParentsWake, true),
+            _ if has_running_child => (CancelledRunsEndFirst, false),
             WaitStatus::Signalled => (CallbacksComeLast, is_over),
             WaitStatus::TimedOut => (CallbacksComeLast, timeout_at <= now),
-            WaitStatus::Waiting => (ParentsWake, !is_over && now < timeout_at),
         };
         if status == WaitStatus::Waiting {
             self.deliveries[delivery].is_held = false;
-            (job.attempts, job.sets[set].is_awaited) = (job.attempts - 1, true);
-            job.make_due(timeout_at, now);
+            (job.attempts, job.sets[set].is_awaited) = (job.attempts - 1, !is_due);
+            job.sets[set].cascade = (is_due && rows.contains(&None)).then_some(Cascade::Cancel);
+            job.make_due(if is_due { now + STOP_POLL_MS } else { timeout_at }, now);
         } else if once == CallEffect::First {
             job.sets[set].outcome = Some((status, rows));
             job.sets[set].cascade = (status == WaitStatus::TimedOut).then_some(Cascade::Cancel);
