@@ -33,8 +33,9 @@ class FailedAttempts:
 
 
 def _failures(job: Mapping[str, Any]) -> list[tuple[Mapping[str, Any], str]]:
-    """Return the attempts that have failed since the job's last retry, oldest first, each with its description."""
-    found, highest = [], job.get("attempt", 0)
+    """Return the attempts that have failed since the job's last retry or move, oldest first, each with a description."""
+    is_running = job["state"] in ("claimed", "running")
+    found, highest = [], job.get("attempt", 0) - is_running
     for attempt in reversed(job.get("attempts", ())):
         if attempt.get("end") in _FAILURES:
             if attempt["attempt"] > highest:
