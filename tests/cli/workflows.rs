@@ -48,9 +48,9 @@ fn a_refunded_order_ships_only_if_the_operator_forces_it() {
     queue(&user, "retry j");
     job_when(&user, "failed");
     assert_eq!(read(&user, "ran"), "CSSR");
-    for flag in ["--only=S", "--from=S", "--fresh"] {
+    for (flag, later_steps) in [("--only=S", "R"), ("--from=S", "R"), ("--fresh", "S, R")] {
         let refusal = user.queue(&["retry", "j", flag]).stderr(4);
-        assert!(refusal.contains("began: R."), "{refusal}");
+        assert!(refusal.contains(&format!("began: {later_steps}.")), "{refusal}");
     }
     queue(&user, "retry j --from S --force");
     job_when(&user, "completed");

@@ -15,6 +15,10 @@ const CHANGED: &str = "changed.txt";
 /// The folder of a release.
 pub(crate) struct Release(pub(crate) PathBuf);
 
+fn covers(entry: &str, difference: &str) -> bool {
+    entry == difference || entry.strip_prefix('…').is_some_and(|end| difference.ends_with(end))
+}
+
 impl Release {
     /// The newest release.
     pub(crate) fn last() -> Self {
@@ -54,7 +58,7 @@ impl Release {
     }
 
     /// Fails if there is a difference that is not in this part of the lists of corrections and changes, or an entry
-    /// that is no difference.
+    /// that is no difference. An entry that begins with `…` stands for all differences that end with the rest.
     #[track_caller]
     pub(crate) fn assert_kept(&self, name: &str, differences: &[String]) {
         let corrected = fs::read_to_string(self.path(CORRECTED)).unwrap();
@@ -63,12 +67,17 @@ impl Release {
         let listed: BTreeSet<_> = listed.filter(|line| !line.starts_with(' ')).collect();
         // What stands below the first line of a difference explains it.
         let found: BTreeSet<_> = differences.iter().filter_map(|it| it.lines().next()).collect();
-        let is_broken = |it: &&String| it.lines().next().is_some_and(|it| !listed.contains(it));
+        let is_listed = |difference: &str| listed.iter().any(|entry| covers(entry, difference));
+        let is_broken = |it: &&String| it.lines().next().is_some_and(|it| !is_listed(it));
         let mut broken: Vec<_> = differences.iter().filter(is_broken).map(String::as_str).collect();
         if broken.len() > SHOWN_MAX {
             broken.splice(SHOWN_MAX.., ["… and more, which may follow from these."]);
         }
-        let stale: Vec<_> = listed.difference(&found).copied().collect();
+        let stale: Vec<_> = listed
+            .iter()
+            .copied()
+            .filter(|entry| !found.iter().any(|it| covers(entry, it)))
+            .collect();
         let release = self.0.file_name().unwrap().display();
         let list = format!("tests/released/{release}/{CORRECTED}");
         assert!(
