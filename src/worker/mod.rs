@@ -9,7 +9,7 @@
 //! ```
 //!
 //! The client keeps the leases, in a thread of its own. If a job is lost or its lease is about to end, the worker stops
-//! the command's process group before the lease ends (guarantees S8), and continues with the next job. It never reports
+//! the command and its programs before the lease ends (guarantees S8), and continues with the next job. It never reports
 //! a result under a lost token. If a command ended by itself, its result is reported even after the lease, because the
 //! token decides whether it counts.
 //!
@@ -33,6 +33,7 @@ mod logs;
 mod orphans;
 mod output;
 mod post;
+mod process_groups;
 mod program;
 mod proxy;
 mod reply;
