@@ -82,6 +82,7 @@ impl Session {
             keys.flat_map(|keys| keys.lines()).chain(token).collect(),
             self.own_token.clone(),
         )
+        .with_environment(&environment.variables)
     }
 
     /// Returns the first response of a server that knows the leader; if none does, the first response. A node

@@ -1,16 +1,22 @@
-//! Masks the worker's own secrets in the output of its commands, which others can read in jobs and logs.
+//! Masks secrets in the output of commands, which others can read in jobs and logs: the worker's own, those of the
+//! environment, and the passwords in URLs.
+
+mod environment;
+mod url;
 
 use std::{
+    collections::{BTreeMap, VecDeque},
     fmt, mem,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
+use self::url::UrlMasker;
 use crate::wire::{AccessToken, percent_encoded};
 
 /// The text in place of a secret.
 const MASK: &[u8] = b"***";
-/// The most secrets to remember. Beyond that, the oldest is forgotten.
-const SECRETS_MAX: usize = 256;
+/// The most tokens to remember from a token's file. Beyond that, the oldest is forgotten.
+const REPLACEMENTS_MAX: usize = 256;
 /// The prefixes of generated access tokens, each with the number of letters and digits that follow it at least.
 const TOKEN_FORMS: [(&[u8], usize); 2] = [(b"q0_", 32), (b"q1_", 52)];
 const TOKEN_BYTES_MAX: usize = 256;
@@ -18,7 +24,7 @@ const TOKEN_BYTES_MAX: usize = 256;
 /// The secrets that a worker's commands may print. Clones share them.
 #[derive(Clone, Default)]
 pub struct Secrets {
-    known: Arc<Mutex<Vec<String>>>,
+    known: Arc<Mutex<KnownSecrets>>,
     token: Option<AccessToken>,
 }
 
@@ -26,27 +32,50 @@ impl Secrets {
     /// These texts, the secret of `token`, and that of each token that replaces it in its file.
     pub fn new(mut texts: Vec<String>, token: Option<AccessToken>) -> Self {
         texts.extend(token.as_ref().map(|token| token.secret().to_owned()));
-        texts.retain(|text| !text.is_empty());
-        Self { known: Arc::new(Mutex::new(texts)), token }
+        let mut known = KnownSecrets::default();
+        for text in texts {
+            known.insert(text);
+        }
+        Self { known: Arc::new(Mutex::new(known)), token }
     }
 
-    /// Adds these texts to the secrets, also as they are escaped in URLs and in JSON.
+    /// Adds these texts to the secrets, also as they are escaped in URLs, in JSON and by `set -x`.
     pub fn add(&self, texts: Vec<String>) {
         let mut known = self.current();
         for text in texts {
-            for form in [percent_encoded(&text), text.replace('/', "\\/"), text] {
-                if !known.contains(&form) {
-                    known.push(form);
-                }
+            for form in escaped_forms(&text) {
+                known.insert(form);
+            }
+            known.insert(text);
+        }
+    }
+
+    /// Adds the passwords in these environment variables, and the values of those whose names say that they are secret.
+    #[must_use]
+    pub fn with_environment(self, variables: &BTreeMap<String, String>) -> Self {
+        let mut texts = Vec::new();
+        for (name, value) in variables {
+            // The public part of the worker's own token stays visible.
+            let is_own_token = name == "QUEUE_ACCESS_TOKEN" && self.current().occur_in(value);
+            if !is_own_token {
+                texts.extend(environment::secrets_of(name, value));
             }
         }
+        self.add(texts);
+        self
     }
 
     /// A mask for one stream.
     pub(super) fn mask(&self) -> StreamMasker {
         // The command may read the token that is in the file now, and print it after it was replaced.
         drop(self.current());
-        StreamMasker { secrets: self.clone(), held: Vec::new(), masks_all_tokens: false }
+        StreamMasker {
+            secrets: self.clone(),
+            secret_start: Vec::new(),
+            urls: UrlMasker::default(),
+            token_start: Vec::new(),
+            masks_all_tokens: false,
+        }
     }
 
     /// A mask for plain text that the cluster stores. It also masks the access tokens of others.
@@ -54,22 +83,19 @@ impl Secrets {
         StreamMasker { masks_all_tokens: true, ..self.mask() }
     }
 
-    /// Masks a text from which colours were removed, which may have joined the parts of a secret.
-    pub(super) fn masked(&self, text: &str) -> String {
+    /// Masks a whole text that the cluster stores. Remove its colours first, because they may separate the parts of a secret.
+    pub fn masked(&self, text: &str) -> String {
         let mut mask = self.mask_for_storing();
         let shown = [mask.take(text.as_bytes()), mask.rest()].concat();
         String::from_utf8_lossy(&shown).into_owned()
     }
 
     /// Reads the token's file each time, because a command may print a new token before the worker needs it.
-    fn current(&self) -> MutexGuard<'_, Vec<String>> {
+    fn current(&self) -> MutexGuard<'_, KnownSecrets> {
         let token = self.token.as_ref().and_then(AccessToken::read_again);
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(token) = token.filter(|token| !known.iter().any(|it| it == token.secret())) {
-            if known.len() >= SECRETS_MAX {
-                known.remove(0);
-            }
-            known.push(token.secret().to_owned());
+        if let Some(token) = token {
+            known.insert_replacement(token.secret());
         }
         known
     }
@@ -81,12 +107,99 @@ impl fmt::Debug for Secrets {
     }
 }
 
+fn escaped_forms(text: &str) -> [String; 7] {
+    let escaped =
+        text.replace('\\', r"\\").replace('\n', r"\n").replace('\r', r"\r").replace('\t', r"\t");
+    let json = escaped.replace('"', "\\\"");
+    [
+        percent_encoded(text),
+        text.replace('/', r"\/"),
+        json.replace('/', r"\/"),
+        json,
+        // Shells quote in these three ways. The last is also Python's.
+        text.replace('\'', r"'\''"),
+        text.replace('\'', "'\"'\"'"),
+        escaped.replace('\'', r"\'"),
+    ]
+}
+
+/// The texts to mask.
+struct KnownSecrets {
+    /// Indexed by their first byte, so that a byte of output is compared with few of them.
+    by_first_byte: Vec<Vec<String>>,
+    /// The secrets that came from the token's file, oldest first.
+    replacements: VecDeque<String>,
+}
+
+impl Default for KnownSecrets {
+    fn default() -> Self {
+        Self { by_first_byte: vec![Vec::new(); 256], replacements: VecDeque::new() }
+    }
+}
+
+impl KnownSecrets {
+    fn bucket(&mut self, text: &str) -> &mut Vec<String> {
+        &mut self.by_first_byte[usize::from(text.bytes().next().unwrap_or(0))]
+    }
+
+    fn insert(&mut self, text: String) {
+        let bucket = self.bucket(&text);
+        if !text.is_empty() && !bucket.contains(&text) {
+            bucket.push(text);
+        }
+    }
+
+    fn insert_replacement(&mut self, secret: &str) {
+        if self.bucket(secret).iter().any(|known| known == secret) {
+            return;
+        }
+        if self.replacements.len() >= REPLACEMENTS_MAX
+            && let Some(oldest) = self.replacements.pop_front()
+        {
+            self.bucket(&oldest).retain(|known| *known != oldest);
+        }
+        self.replacements.push_back(secret.to_owned());
+        self.insert(secret.to_owned());
+    }
+
+    fn occur_in(&self, text: &str) -> bool {
+        self.by_first_byte.iter().flatten().any(|secret| text.contains(secret.as_str()))
+    }
+
+    /// Masks the longest secret at each position. Unless the stream ends here, this stops where a secret may have begun.
+    /// Returns the masked text, and the rest.
+    fn mask<'text>(&self, mut text: &'text [u8], is_end: bool) -> (Vec<u8>, &'text [u8]) {
+        let candidates = |byte: u8| &self.by_first_byte[usize::from(byte)];
+        let mut shown = Vec::with_capacity(text.len());
+        while let Some(at) = text.iter().position(|byte| !candidates(*byte).is_empty()) {
+            shown.extend_from_slice(&text[..at]);
+            text = &text[at..];
+
+            let mut longest = 0;
+            for secret in candidates(text[0]).iter().map(String::as_bytes) {
+                if text.starts_with(secret) {
+                    longest = longest.max(secret.len());
+                } else if !is_end && secret.starts_with(text) {
+                    return (shown, text);
+                }
+            }
+            shown.extend_from_slice(if longest > 0 { MASK } else { &text[..1] });
+            text = &text[longest.max(1)..];
+        }
+        shown.extend_from_slice(text);
+        (shown, &[])
+    }
+}
+
 /// Masks secrets in a stream that arrives in pieces.
 #[derive(Default)]
 pub(super) struct StreamMasker {
     secrets: Secrets,
     /// The end of the stream so far, if a secret begins like it.
-    held: Vec<u8>,
+    secret_start: Vec<u8>,
+    urls: UrlMasker,
+    /// The end of the otherwise masked stream, if a token begins like it.
+    token_start: Vec<u8>,
     masks_all_tokens: bool,
 }
 
@@ -96,28 +209,34 @@ impl StreamMasker {
         if piece.is_empty() {
             return Vec::new();
         }
-        let mut text = mem::take(&mut self.held);
-        text.extend_from_slice(piece);
-        let known = self.secrets.current();
-        for secret in known.iter() {
-            text = masked(text, secret.as_bytes());
-        }
-        let mut token_begun = 0;
-        if self.masks_all_tokens {
-            (text, token_begun) = without_tokens(&text, false);
-        }
-        let begun = |secret: &String| {
-            (1..secret.len()).rev().find(|length| text.ends_with(&secret.as_bytes()[..*length]))
-        };
-        let held = known.iter().filter_map(begun).fold(token_begun, usize::max);
-        self.held = text.split_off(text.len() - held);
-        text
+        self.advance(piece, false)
     }
 
     /// The output that was held back, at the end of the stream.
     pub(super) fn rest(&mut self) -> Vec<u8> {
-        let rest = mem::take(&mut self.held);
-        if self.masks_all_tokens { without_tokens(&rest, true).0 } else { rest }
+        self.advance(&[], true)
+    }
+
+    fn advance(&mut self, piece: &[u8], is_end: bool) -> Vec<u8> {
+        let mut text = mem::take(&mut self.secret_start);
+        text.extend_from_slice(piece);
+        let mut shown = Vec::new();
+        if !text.is_empty() {
+            let (masked, rest) = self.secrets.current().mask(&text, is_end);
+            shown = masked;
+            self.secret_start = rest.to_vec();
+        }
+
+        let shown = self.urls.take(&shown, is_end);
+        if !self.masks_all_tokens {
+            return shown;
+        }
+
+        let mut text = mem::take(&mut self.token_start);
+        text.extend(shown);
+        let (mut shown, token_bytes) = without_tokens(&text, is_end);
+        self.token_start = shown.split_off(shown.len() - token_bytes);
+        shown
     }
 }
 
@@ -147,22 +266,6 @@ fn without_tokens(mut text: &[u8], is_end: bool) -> (Vec<u8>, usize) {
     }
     shown.extend_from_slice(text);
     (shown, 0)
-}
-
-fn masked(text: Vec<u8>, secret: &[u8]) -> Vec<u8> {
-    let find =
-        |text: &[u8]| text.windows(secret.len()).position(|it| it[0] == secret[0] && it == secret);
-    let (mut shown, mut rest) = (Vec::new(), &text[..]);
-    while let Some(at) = find(rest) {
-        shown.extend_from_slice(&rest[..at]);
-        shown.extend_from_slice(MASK);
-        rest = &rest[at + secret.len()..];
-    }
-    if shown.is_empty() {
-        return text;
-    }
-    shown.extend_from_slice(rest);
-    shown
 }
 
 #[cfg(test)]
@@ -200,5 +303,85 @@ mod tests {
                 "{length}"
             );
         }
+    }
+
+    fn of_environment(variables: &[(&str, &str)]) -> Secrets {
+        let variables = variables.iter().map(|&(name, value)| (name.to_owned(), value.to_owned()));
+        Secrets::default().with_environment(&variables.collect())
+    }
+
+    #[track_caller]
+    fn assert_masked(secrets: &Secrets, printed: &str, expected: &str) {
+        for length in 1..=printed.len() {
+            let mut mask = secrets.mask_for_storing();
+            let mut shown: Vec<u8> =
+                printed.as_bytes().chunks(length).flat_map(|piece| mask.take(piece)).collect();
+            shown.extend(mask.rest());
+            assert_eq!(String::from_utf8(shown).unwrap(), expected, "{length}");
+        }
+    }
+
+    #[test]
+    fn the_password_of_any_url_is_masked() {
+        for (printed, expected) in [
+            ("+ psql 'postgres://app:pw@db:5432/shop'", "+ psql 'postgres://app:***@db:5432/shop'"),
+            ("amqp://me@corp:p@ss:%2F@mq", "amqp://me@corp:***@mq"),
+            ("redis://a:1,redis://:pw@b:2\n", "redis://a:1,redis://:***@b:2\n"),
+        ] {
+            assert_masked(&Secrets::default(), printed, expected);
+        }
+        let plain = "http://[::1]:80/a:b@c ssh://git@host:22 a:b@c ftp://a:@b http://host:80";
+        assert_masked(&Secrets::default(), plain, plain);
+    }
+
+    #[test]
+    fn the_environments_secrets_are_masked_however_they_are_quoted() {
+        let secrets = of_environment(&[
+            ("PGPASSWORD", "it's \"made\"/up"),
+            ("API_KEY", "made-up"),
+            ("SECRET_KEY_BASE", "made-up-and-longer"),
+            ("DATABASE_URL", "postgres://app:p%40ssword@db"),
+            ("USE_TOKEN", "true"),
+            ("QUEUE_TOKEN", "12345678"),
+        ]);
+        for (printed, expected) in [
+            (r#"it's "made"/up 'it'\''s "made"/up' 'it'"'"'s "made"/up'"#, "*** '***' '***'"),
+            (
+                r#"{"a": "it's \"made\"/up", "b": "it's \"made\"\/up"}"#,
+                r#"{"a": "***", "b": "***"}"#,
+            ),
+            ("made-up-and-longer made-up-and made-up", "*** ***-and ***"),
+            ("p@ssword p%40ssword true 12345678", "*** *** true 12345678"),
+        ] {
+            assert_masked(&secrets, printed, expected);
+        }
+    }
+
+    #[test]
+    fn a_key_is_masked_as_a_whole_and_line_by_line() {
+        let key = "-----BEGIN KEY-----\nfirst+line\nsecond+line\n-----END KEY-----\n";
+        let secrets = of_environment(&[("SIGNING_KEY", key)]);
+        assert_masked(&secrets, key, "***\n");
+        assert_masked(&secrets, &key.replace('\n', r"\n"), r"***\n");
+        let by_line = "-----BEGIN KEY----- *** *** -----END KEY----- ";
+        assert_masked(&secrets, &key.replace('\n', " "), by_line);
+    }
+
+    #[test]
+    fn new_tokens_displace_no_other_secret() {
+        let mut known = KnownSecrets::default();
+        known.insert("password".to_owned());
+        for number in 0..=REPLACEMENTS_MAX {
+            known.insert_replacement(&format!("token-{number}."));
+        }
+        assert_eq!(known.mask(b"password token-0. token-1.", true).0, b"*** token-0. ***");
+    }
+
+    #[test]
+    fn a_line_without_an_end_is_not_held_back() {
+        let mut mask = of_environment(&[("API_KEY", "aaaaaaab")]).mask_for_storing();
+        let printed = format!("http://host:{}", "a".repeat(100_000));
+        let shown: usize = printed.as_bytes().chunks(100).map(|piece| mask.take(piece).len()).sum();
+        assert_eq!(shown, printed.len() - "aaaaaaa".len());
     }
 }

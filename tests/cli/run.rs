@@ -223,3 +223,18 @@ fn an_interrupt_ends_it_before_its_job_is_claimed() {
     assert_eq!((said.code, said.stderr.as_str()), (Some(130), "error: interrupted\n"));
     assert!(!user.path("ran").exists());
 }
+
+#[test]
+fn the_jobs_copy_of_the_command_line_has_no_secret() {
+    let mut user = User::new();
+    let server = Server::start(&user, &user.path("data"));
+    user.set("QUEUE_ADDR", &server.address);
+    user.set("API_KEY", "made-up");
+    let script = "echo $QUEUE_WORK_ID $0";
+    let words = ["run", "--", "sh", "-c", script, "made-up", "postgres://app:made-up-too@db"];
+    let printed = user.queue(&words).with_code(0);
+    let id = printed.strip_suffix(" made-up").unwrap();
+
+    let job = user.queue(&["get", id, "-o", "json"]).with_code(0);
+    assert!(job.contains("postgres://app:***@db") && !job.contains("made-up"), "{job}");
+}

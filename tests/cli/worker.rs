@@ -750,10 +750,66 @@ fn a_burst_ends_when_no_job_is_ready() {
 
 #[test]
 #[ignore = "slow"]
-fn a_job_that_expires_before_it_is_due_gets_a_hint() {
+fn a_job_that_would_expire_before_it_is_due_is_rejected() {
     let site = Fixture::start();
-    for (delay, has_hint) in [("3h", true), ("1h", false)] {
-        let added = site.user.queue(&["add", "--delay", delay, "--expires-in", "2h"]);
-        assert_eq!(added.stderr.contains("it will never run"), has_hint, "{added:?}");
+    let add = |delay| site.user.queue(&["add", "--delay", delay, "--expires-in", "2h"]);
+
+    assert!(add("3h").stderr(2).contains("it would never run"));
+    add("1h").stderr(0);
+}
+
+// Situation: a script has one program under `timeout`, and another whose parent has ended and which ignores SIGTERM.
+#[test]
+fn a_cancelled_jobs_programs_end_also_in_their_own_process_groups() {
+    let site = Fixture::start();
+    site.add("a", &[]);
+    site.user.write("child.sh", &site.long("child"));
+    site.user.write("orphan.sh", &format!("trap '' TERM; {}", site.long("orphan")));
+    let script = "(timeout 60 sh orphan.sh &); timeout 60 sh child.sh; echo done";
+    let worker = site.worker(&["--no-gossip"], script);
+    let programs = ["child", "orphan"].map(|name| site.written(name));
+
+    site.user.queue(&["cancel", "a"]).with_code(0);
+    for id in programs {
+        assert!(until(TIMEOUT, || has_ended(&id)), "{id} still runs");
     }
+    worker.terminate().with_code(0);
+}
+
+#[test]
+fn the_environments_secrets_reach_no_log_or_error_but_stay_in_results() {
+    let mut site = Fixture::start();
+    site.user.set("DATABASE_URL", "postgres://app:made-up%2Fone@db/shop");
+    site.user.set("API_KEY", "it's made-up");
+    site.user.set("USE_TOKEN", "true");
+    site.add("error", &["--max-attempts", "1"]);
+    site.add("result", &[]);
+    let script = r#"set -x; true "$DATABASE_URL" "$API_KEY" made-up/one ftp://me:made-up-too@host
+        [ "$QUEUE_WORK_ID" = result ] && echo "\"$API_KEY\"""#;
+    let worker = site.worker(&["--no-gossip"], script);
+
+    let failed = site.until("error", "failed").to_string();
+    assert!(failed.contains("+ true postgres://app:***@db/shop"), "{failed}");
+    assert!(!failed.contains("made-up"), "{failed}");
+    assert_eq!(site.until("result", "completed")["result"], "it's made-up");
+
+    let log = || site.user.queue(&["logs", "result"]).stdout;
+    assert!(until(TIMEOUT, || log().contains("ftp://me:***@host")), "{}", log());
+    assert!(!log().contains("made-up"), "{}", log());
+    worker.terminate().with_code(0);
+}
+
+#[test]
+fn a_steps_error_has_no_secret_that_its_script_has_exported() {
+    let site = Fixture::start();
+    site.add("a", &["--max-attempts", "1"]);
+    let queue = env!("CARGO_BIN_EXE_queue");
+    let script = format!(
+        r#"export PGPASSWORD=made-up; {queue} step s -- sh -c 'echo "bad $PGPASSWORD" >&2; exit 3' 2> /dev/null"#
+    );
+    let worker = site.worker(&["--no-gossip"], &script);
+
+    let saved = site.until("a", "failed")["saved"].to_string();
+    assert!(saved.contains("bad ***") && !saved.contains("made-up"), "{saved}");
+    worker.terminate().with_code(0);
 }

@@ -39,7 +39,7 @@ use crate::{
         ReleaseRequest, RestartRequest, StartRequest, Work,
     },
     worker::{
-        AttemptDir, Child, Marker, OrphanReaper, STDIN_VARIABLE, file_id, find,
+        AttemptDir, Child, Marker, OrphanReaper, STDIN_VARIABLE, Secrets, file_id, find,
         script::{AbortKind, LocalState, ScriptEnd, ScriptJob, WorkflowRun},
     },
 };
@@ -90,15 +90,19 @@ pub(crate) struct RunArgs {
     /// The command and its arguments.
     #[arg(last = true, required = true, value_name = "CMD")]
     command: Vec<OsString>,
+    /// What to mask in the job's payload and error.
+    #[arg(skip)]
+    secrets: Secrets,
 }
 
 impl RunArgs {
     pub(crate) fn run(
-        self,
+        mut self,
         config: &ClientConfig,
         access: &Credentials,
         environment: &ProcessEnvironment,
     ) -> Result<Exit, Failure> {
+        self.secrets = Secrets::default().with_environment(&environment.variables);
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
         let no_threads =
             |error: io::Error| Failure::new(Exit::FAILED, "threads", error.to_string());
@@ -251,7 +255,8 @@ impl RunArgs {
             (STDIN_VARIABLE, file_id(io::stdin()).unwrap_or_default()),
             known_hosts_variable(),
         ]);
-        let job = RunningJob { client, work: &work, started, settle_until: started };
+        let secrets = &self.secrets;
+        let job = RunningJob { client, work: &work, secrets, started, settle_until: started };
         let mut running = match child::start(&self.command, &variables) {
             Ok(running) => running,
             Err(failure) => {
@@ -330,7 +335,8 @@ impl RunArgs {
     }
 
     async fn add(&self, id: &JobId, queue: &QueueName, client: &Client) -> Result<(), Failure> {
-        let words: Vec<_> = self.command.iter().map(|word| word.to_string_lossy()).collect();
+        let words: Vec<_> =
+            self.command.iter().map(|word| self.secrets.masked(&word.to_string_lossy())).collect();
         let payload = to_raw_value(&json!({ "command": words }));
         client
             .add(AddRequest {
@@ -425,6 +431,7 @@ fn worker_of_this_process() -> WorkerId {
 struct RunningJob<'a> {
     client: &'a Client,
     work: &'a GrantedWork,
+    secrets: &'a Secrets,
     started: Instant,
     /// When to stop trying to report the result.
     settle_until: Instant,
@@ -476,6 +483,7 @@ impl RunningJob<'_> {
             work_id: self.work.work_id.clone(),
             token: self.work.token,
             result: to_raw_value(&json!({ "exit_code": exit.0 })).ok(),
+            result_omitted: None,
             then: vec![],
         };
         self.report(async || self.client.complete(&request).await).await?;
@@ -495,6 +503,7 @@ impl RunningJob<'_> {
     }
 
     async fn fail(&self, error: &str) -> Result<(), Failure> {
+        let error = self.secrets.masked(error);
         let error: String = error.trim_end().chars().take(ERROR_BYTES_MAX / 4).collect();
         let request = FailRequest {
             retry: Some(false),

@@ -15,15 +15,18 @@ use crate::{
     queue::SAVED_VALUE_BYTES_MAX,
     worker::{
         attempt_dir::AttemptDir,
-        output::{self, Inspector as _, StdoutCapture, end_of},
+        output::{Inspector as _, StdoutCapture, end_of},
         result::ScanResult,
         secrets::Secrets,
         stdio::OUTPUT_TIMEOUT,
+        terminal::OutputTail,
     },
 };
 
 /// How much of a log is saved, bytes. It also fits a step's error, beside the exit code.
 const TAIL_BYTES: usize = 1000;
+/// How much of stderr is kept for masking, bytes. A secret that has lost its beginning wouldn't be recognized.
+const UNMASKED_TAIL_BYTES: usize = 64 << 10;
 
 /// What a step does with its command's stdout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,7 +83,9 @@ impl StepCommand<'_> {
         let stderr = child.stderr.take().map(|it| Receiver::from_owned_fd(it.into_owned_fd()?));
         let (mut stdout, mut stderr) =
             (OutputPipe(stdout.transpose()?), OutputPipe(stderr.transpose()?));
-        let (mut value, mut log, mut errors) = (Vec::new(), StdoutCapture::new(), output::tail());
+        let mut value = Vec::new();
+        let mut log = StdoutCapture::new();
+        let mut errors = OutputTail::new(UNMASKED_TAIL_BYTES);
         let mut held = Vec::new();
         let print = |text: &[u8]| {
             if !text.is_empty() {
