@@ -71,3 +71,34 @@ fn usage_prints_sums_or_csv() {
         "{csv}"
     );
 }
+
+#[test]
+fn plain_output_and_errors_have_no_terminal_escapes() {
+    let (user, _server) = user_and_server();
+    user.queue(&["add", "--id", "a", "--max-attempts", "1"]).with_code(0);
+    let claimed = user.queue(&["claim", "--worker", "w"]).with_code(0);
+    let (id, token) = claimed.split_once(' ').unwrap();
+    user.queue(&["fail", id, "--token", token, "--error", "\x1b[31mno such user"]).with_code(0);
+
+    let why = user.queue(&["why", id, "-o", "plain"]).stdout;
+    assert!(why.contains("no such user") && !why.contains('\x1b'), "{why:?}");
+    let error = user.queue(&["add", "--file", "\x1b[31mmissing.csv"]).stderr;
+    assert!(error.contains("missing.csv") && !error.contains('\x1b'), "{error:?}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn usage_as_csv_keeps_characters_that_span_two_pieces() {
+    let (user, _server) = user_and_server();
+    assert!(until(TIMEOUT, || user.queue(&["usage"]).code == Some(0)), "usage is counted");
+    let name = "東京都の顧客".repeat(12);
+    let jobs: Vec<String> =
+        (0..600).map(|number| format!(r#"{{"payload": 1, "share": "{name}{number}"}}"#)).collect();
+    user.queue(&["add", "--file", &user.write("jobs.ndjson", &jobs.join("\n"))]).with_code(0);
+    user.queue(&["worker", "--no-gossip", "--burst", "--concurrency", "8", "--", "true"])
+        .with_code(0);
+
+    let csv = || user.queue(&["usage", "--by", "share", "--csv"]).with_code(0);
+    assert!(until(TIMEOUT, || csv().lines().count() > 600), "{}", csv());
+    assert_eq!(csv().matches(&name).count(), 600);
+}

@@ -43,7 +43,7 @@ use crate::{
     client::{Answer, ClientError},
     config::Format,
     queue::JobId,
-    wire::{AddBatchRequest, AddBatchResponse, AddRequest, AddedItem, Code, Item},
+    wire::{AddBatchRequest, AddBatchResponse, AddedItem, Code, Item},
 };
 
 /// How many requests to prepare ahead.
@@ -128,7 +128,7 @@ impl Import {
         progress.finish_and_clear();
         match ended {
             Ok(()) => session.end(&self.summary(), Exit::OK),
-            Err(failure) => Err(self.explained(failure, file)),
+            Err(failure) => Err(self.explained(failure)),
         }
     }
 
@@ -244,20 +244,12 @@ impl Import {
     }
 
     /// Adds to a failure how many jobs were added, and how to continue.
-    fn explained(&self, failure: Failure, file: &Path) -> Failure {
+    fn explained(&self, failure: Failure) -> Failure {
         let acknowledged = self.acknowledged;
-        let AddRequest { queue, private, .. } = &self.defaults.job;
-        let go_on = if self.defaults.option_bytes() == 0 {
-            let queue = queue.as_ref().map(|queue| format!(" {queue}")).unwrap_or_default();
-            let private = private.map_or("", |_| " --private");
-            format!("run: queue add{queue}{private} --file {}", file.display())
-        } else {
-            "repeat the command with".to_owned()
-        };
         let (added, id) = (jobs(acknowledged), &self.id);
         let advice = if self.has_sent {
             format!(
-                "{added} acknowledged. To add the rest without duplicates, {go_on} --import-id {id}"
+                "{added} acknowledged. To add the rest without duplicates, repeat the command with --import-id {id}"
             )
         } else {
             "No job was added.".to_owned()
@@ -371,10 +363,10 @@ mod tests {
             ..Import::new(Some("imp".into()), JobDefaults::default(), 4)
         };
         let failure = Failure::new(Exit::FAILED, "bad_line", "line 1501: no");
-        let failure = import.explained(failure, Path::new("jobs.ndjson"));
+        let failure = import.explained(failure);
         let text = failure.render(false);
         assert!(text.starts_with("error: line 1501: no\nerror: 1500 jobs acknowledged"), "{text}");
-        assert!(text.contains("queue add --file jobs.ndjson --import-id imp"), "{text}");
+        assert!(text.contains("repeat the command with --import-id imp"), "{text}");
         assert!(failure.render(true).contains("\"acknowledged\":1500"));
     }
 

@@ -252,7 +252,9 @@ impl CommandOutput {
             (Format::Jsonl, Some(items)) => {
                 items.iter().map(|item| in_one_line(item)).collect::<Vec<_>>().join("\n")
             }
-            (Format::Plain, _) => self.plain.join("\n"),
+            (Format::Plain, _) => {
+                self.plain.iter().map(|line| readable(line)).collect::<Vec<_>>().join("\n")
+            }
             (Format::Table, _) => self.table.render(style),
         };
         if text.is_empty() { text } else { text + "\n" }
@@ -295,22 +297,34 @@ pub(crate) enum StdoutState {
 /// # Errors
 /// Every error of stdout except a closed pipe.
 pub(crate) fn print_to_reader(text: &str) -> io::Result<StdoutState> {
+    print_bytes(text.as_bytes())
+}
+
+/// Does the same for bytes.
+///
+/// # Errors
+/// Every error of stdout except a closed pipe.
+pub(crate) fn print_bytes(bytes: &[u8]) -> io::Result<StdoutState> {
     let mut stdout = io::stdout().lock();
-    match stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
+    match stdout.write_all(bytes).and_then(|()| stdout.flush()) {
         Ok(()) => Ok(StdoutState::There),
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(StdoutState::Gone),
         Err(error) => Err(error),
     }
 }
 
-/// Prints to stderr. Ignores errors, because there is no other place to report them.
+/// Prints to stderr, without control characters. Ignores errors, because there is no other place to report them.
 pub(crate) fn print_stderr(text: &str) {
+    let text = readable(text);
     let mut stderr = io::stderr().lock();
     drop(stderr.write_all(text.as_bytes()).and_then(|()| stderr.flush()));
 }
 
 /// Removes the control characters that a terminal would obey.
 pub(crate) fn readable(text: &str) -> String {
+    if is_readable(text) {
+        return text.to_owned();
+    }
     let text = as_shown(text);
     let sign = |sign: char| if is_plain(sign) { sign } else { char::REPLACEMENT_CHARACTER };
     text.chars().map(sign).collect()
@@ -419,6 +433,9 @@ mod tests {
         assert_eq!(readable("a\x07b\u{9b}31m"), "ab\u{fffd}31m");
         let table = Table::of_pairs([("error", "\x1b]0;title\x07\x1b[2J".into())]);
         assert!(!table.render(style(Format::Table)).contains('\x1b'));
+        let plain = vec!["\x1b[31mno\tdisk".into(), "\x1b[Ahere".into()];
+        let report = CommandOutput { plain, ..CommandOutput::default() };
+        assert_eq!(report.render(style(Format::Plain)), "no\tdisk\nhere\n");
     }
 
     #[test]

@@ -8,7 +8,7 @@ use crate::{
         output::{
             pages::{PagePrinter, items_of},
             report::{
-                Cell, CommandOutput, StdoutState, Table, cannot_print, for_people, print_to_reader,
+                Cell, CommandOutput, StdoutState, Table, cannot_print, for_people, print_bytes,
             },
             times::{dated, now_ms},
         },
@@ -70,9 +70,9 @@ impl UsageArgs {
 
 async fn print_csv(session: &Session, query: &UsageQuery) -> Result<Exit, Failure> {
     let mut csv = session.client.usage_csv(query).await?;
-    // The text is ASCII, so a piece never ends within a character.
+    // A piece may end within a character.
     while let Some(piece) = csv.next().await {
-        let printed = print_to_reader(&String::from_utf8_lossy(&piece?));
+        let printed = print_bytes(&piece?);
         if printed.map_err(|error| cannot_print(&error))? == StdoutState::Gone {
             break;
         }
