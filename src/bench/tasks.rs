@@ -51,7 +51,7 @@ pub(super) async fn consume(run_state: Rc<RunState>, client: Coalescing) {
         run_state.note_claimed(std::iter::once(&*work.payload));
         let begun = Instant::now();
         let (work_id, token) = (work.work_id, work.token);
-        let completion = CompleteRequest { work_id, token, result: None, then: Vec::new() };
+        let completion = CompleteRequest::new(work_id, token);
         let ended = if run_state.plan.claims_apart {
             client.complete(completion).await.map(|_| None)
         } else {

@@ -242,14 +242,11 @@ pub struct ChildRow {
     pub result: Box<RawValue>,
     /// The first 256 bytes of a failed child's error, or `null`.
     pub error: Option<String>,
-    /// Whether the child has completed, but its result is no longer known.
+    /// Whether the child has completed, but its result couldn't be stored, or is no longer known.
     pub omitted: bool,
-    /// With `omitted`: the limit that caused it, and how to avoid that.
+    /// With `omitted`: the cause, and how to avoid it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub omitted_reason: Option<String>,
-    /// `true` if the child's worker stored its result as text, because that had no JSON form; absent otherwise.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub as_text: bool,
 }
 
 /// The query of `GET /work/children/{work_id}`.

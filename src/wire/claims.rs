@@ -266,9 +266,12 @@ pub struct Dependency {
     /// What the job produced. Absent when it produced nothing, or was left out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<Box<RawValue>>,
-    /// `true` when the result was left out, because a response has at most 1 MiB of results, or because the job was removed. `GET /work/get` shows it while it is stored.
+    /// `true` when the result is missing. Without `omitted_reason`, it exceeds the response's 1 MiB of results, or the job was removed, and `GET /work/get` shows it while it is stored.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub omitted: bool,
+    /// With `omitted`: why the job's worker couldn't store the result.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub omitted_reason: Option<String>,
 }
 
 /// A job that this claim gave to the worker, and that the worker no longer holds.

@@ -194,9 +194,9 @@ impl AddRequest {
     /// A job with this payload, and defaults for all other fields.
     ///
     /// # Errors
-    /// If the payload can't be written as JSON, for example because a map has keys other than text.
+    /// If the payload can't be written as JSON, for example because it contains NaN.
     pub fn new(payload: &impl Serialize) -> Result<Self, serde_json::Error> {
-        Ok(Self { payload: Some(serde_json::value::to_raw_value(payload)?), ..Self::default() })
+        Ok(Self { payload: Some(super::to_json(payload)?), ..Self::default() })
     }
 
     /// Reads a body. Without `payload` (or `config`), all unknown fields become the payload. With it, unknown fields
@@ -208,6 +208,7 @@ impl AddRequest {
     pub(super) fn of_fields(mut fields: Fields<'_>) -> Result<Self, ApiError> {
         fields.alias("payload", "config")?;
         let mut job = Self::of_named(&mut fields)?;
+        job.check_expiry(job.delay_ms.unwrap_or(0))?;
         let mut hints = job.hints_on_times();
         job.payload = if let Some(payload) = fields.raw("payload") {
             // In the short form these fields stay part of the payload, as they were before they were added to the API.
@@ -278,14 +279,14 @@ impl AddRequest {
         self
     }
 
-    /// The text of `hint`, and the hints that depend on the current time.
+    /// Rejects a job that would expire before it is due, `delay_ms` after the add.
     #[doc(hidden)]
-    pub fn hints_at(&self, now_ms: impl FnOnce() -> u64) -> Option<String> {
-        const EARLY_EXPIRY: &str = "The job expires before it is due, so it will never run: `expires_in_ms` counts from the enqueue, so add the delay to it.";
-        let delay_ms = || self.delay_ms.or_else(|| self.run_at_ms?.checked_sub(now_ms()));
-        let is_early = self.expires_in_ms.is_some_and(|ms| Some(ms) <= delay_ms());
-        let hints = self.hint.clone().into_iter().chain(is_early.then(|| EARLY_EXPIRY.to_owned()));
-        hints.reduce(|first, second| format!("{first} {second}"))
+    pub fn check_expiry(&self, delay_ms: u64) -> Result<(), ApiError> {
+        if self.expires_in_ms.is_some_and(|expiry_ms| expiry_ms <= delay_ms) {
+            let reason = "ends before the job is due, so it would never run. It counts from the enqueue, so add the delay to it";
+            return Err(ApiError::invalid("expires_in_ms", reason));
+        }
+        Ok(())
     }
 
     fn hints_on_times(&self) -> Vec<String> {

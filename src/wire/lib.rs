@@ -28,6 +28,7 @@ mod history;
 #[doc(hidden)]
 pub mod job_fields;
 mod jobs;
+mod json;
 mod list;
 mod logs;
 mod needs;
@@ -67,6 +68,7 @@ pub use filter::*;
 pub use hint::of_cron as hint_of_cron;
 pub use history::*;
 pub use jobs::*;
+pub use json::to_json;
 pub use list::*;
 pub use logs::*;
 pub use needs::{Capacity, Need, Needs, Resource};

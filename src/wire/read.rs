@@ -198,6 +198,9 @@ pub struct Job {
     /// What the job produced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<Box<RawValue>>,
+    /// Why the job's result couldn't be stored. Check this before you use `result`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub result_omitted: Option<String>,
     /// The last error of the job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
@@ -249,8 +252,8 @@ pub struct Job {
 impl Job {
     /// Whether the job has completed. A dead letter that was completed without a result was only deleted, and hasn't succeeded.
     pub fn has_succeeded(&self) -> bool {
-        self.state == JobState::Completed
-            && (self.dead_letter_of.is_none() || self.result.is_some())
+        let had_result = self.result.is_some() || self.result_omitted.is_some();
+        self.state == JobState::Completed && (self.dead_letter_of.is_none() || had_result)
     }
 }
 

@@ -11,7 +11,7 @@ use super::{
     AddRequest, AddedItem, ApiError, Code, Done, ERROR_BYTES_MAX, Item, LEASE_MS, RESULT_BYTES_MAX,
     WAIT_MS_MAX,
     fields::{Fields, missing},
-    jobs::{then_items, work_id},
+    jobs::{not_both, then_items, work_id},
     schema::{DurationMs, with_claim, with_next_job, with_next_jobs, with_worker},
     text,
 };
@@ -20,7 +20,7 @@ use crate::queue::{JobId, Rev, SHARE_PAUSE_MS_MAX, StepName, Token, WorkerId};
 /// The longest delay, ms: 100 years, as in `add`.
 const DELAY_MS_MAX: u64 = 100 * 365 * 24 * 3_600_000;
 
-/// The longest reason for a release, bytes.
+/// The longest reason for a release or for an omitted result, bytes.
 const REASON_BYTES_MAX: usize = 256;
 
 /// Reads the body of a call with a token.
@@ -83,22 +83,34 @@ pub struct CompleteRequest {
     /// The job's result: any JSON, up to 256 KiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub result: Option<Box<RawValue>>,
+    /// Instead of `result`: why the result can't be stored, for example because it is too large. The first 256 bytes are kept.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub result_omitted: Option<String>,
     /// Jobs to add in the same step, each with the fields of `POST /work/add`. At most 1000.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub then: Vec<AddRequest>,
 }
 
 impl CompleteRequest {
+    /// A completion without a result.
+    pub const fn new(work_id: JobId, token: Token) -> Self {
+        Self { work_id, token, result: None, result_omitted: None, then: Vec::new() }
+    }
+
     /// Reads a body.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
         report(body, Self::of_fields)
     }
 
     pub(super) fn of_fields(mut fields: Fields<'_>) -> Result<Self, ApiError> {
+        not_both(&fields, "result", "result_omitted")?;
         let request = Self {
             work_id: work_id(&mut fields)?,
             token: fields.token()?,
             result: json(&mut fields, "result")?,
+            result_omitted: fields
+                .text("result_omitted")
+                .map(|reason| text::cut(reason, REASON_BYTES_MAX)),
             then: then_items(&mut fields)?,
         };
         finish::<Self>(fields).map(|()| request)

@@ -100,19 +100,22 @@ impl EndpointReply {
     }
 
     fn result(&self) -> ScanResult {
-        if self.is_cut {
-            return ScanResult::nothing(format!(
-                "it has no result, because the reply has more than {RESULT_BYTES_MAX} bytes: write the result to a file or a \
-                 store, and reply with its location"
-            ));
-        }
         let kind = self.headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
         let is_meant = !self.body.is_empty() && kind.is_some_and(|kind| kind.contains("json"));
+        if self.is_cut {
+            let starts_like_json =
+                matches!(self.body.trim_ascii_start().first(), Some(b'{' | b'[' | b'"'));
+            if !is_meant && !starts_like_json {
+                return ScanResult::default();
+            }
+            return ScanResult::nothing(format!(
+                "the reply has more than {RESULT_BYTES_MAX} bytes. Write the result to a file or a store, and reply with its location"
+            ));
+        }
+
         match serde_json::from_slice::<Box<RawValue>>(&self.body) {
             Ok(result) => ScanResult { result: Some(result), problem: None },
-            Err(why) if is_meant => ScanResult::nothing(format!(
-                "it has no result, because the reply isn't JSON ({why})"
-            )),
+            Err(why) if is_meant => ScanResult::nothing(format!("the reply isn't JSON ({why})")),
             Err(_) => ScanResult::default(),
         }
     }

@@ -25,7 +25,7 @@ pub(super) struct ResultScanner {
 }
 
 /// The result of a search.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub(super) struct ScanResult {
     pub(super) result: Option<Box<RawValue>>,
     /// The reason why there is no result, although the output seemed to have one.
@@ -94,12 +94,12 @@ impl ResultScanner {
         match self.last.take() {
             Some(ResultCandidate::Json(json)) => ScanResult { result: Some(json), problem: None },
             Some(ResultCandidate::TooLong { bytes }) => ScanResult::nothing(format!(
-                "its result has {bytes} bytes, and the limit is {RESULT_BYTES_MAX}: write it to a file or a store, and \
+                "it has {bytes} bytes, and the limit is {RESULT_BYTES_MAX}. Write it to a file or a store, and \
                  print its location"
             )),
-            Some(ResultCandidate::Broken(why)) => ScanResult::nothing(format!(
-                "it has no result, because its output is not quite JSON ({why})"
-            )),
+            Some(ResultCandidate::Broken(why)) => {
+                ScanResult::nothing(format!("the output looks like JSON, but isn't ({why})"))
+            }
             None => ScanResult::default(),
         }
     }
@@ -377,7 +377,7 @@ mod tests {
             let ScanResult { result, problem } = search.end();
             assert!(result.is_none(), "{result:?}");
             let bytes = printed.trim_end().trim_start_matches("{}\n").len();
-            assert!(problem.unwrap().starts_with(&format!("its result has {bytes} bytes")));
+            assert!(problem.unwrap().starts_with(&format!("it has {bytes} bytes")));
         }
     }
 }

@@ -31,8 +31,8 @@ const OUTPUT_BYTES_MAX: usize = 1 << 10;
 #[derive(Debug, Clone)]
 pub(super) enum Settlement {
     Complete {
-        result: Option<Box<RawValue>>,
-        /// Notes and output to store beside the result, or instead of it.
+        result: ScanResult,
+        /// Output to store if there is no result.
         remark: Diagnostics,
     },
     Fail(String, FailureDelays),
@@ -76,11 +76,9 @@ pub(super) struct FailureDelays {
     pub(super) pause_share: Option<Duration>,
 }
 
-/// Notes and output of a command that aren't its result.
+/// Output of a command that isn't its result.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Diagnostics {
-    /// The reason why there is no result, although the output seemed to have one.
-    note: Option<String>,
     /// The end of the command's stdout.
     output: String,
     /// The end of stdout and stderr together, if the command wrote to stderr.
@@ -95,15 +93,14 @@ impl Settlement {
         found: ScanResult,
         [output, stderr, log]: [&str; 3],
     ) -> Self {
-        let ScanResult { result, problem: note } = found;
         if status.success() {
-            let mut remark = Diagnostics { note, ..Diagnostics::default() };
-            if result.is_none() {
+            let mut remark = Diagnostics::default();
+            if found.result.is_none() {
                 end_of(output, OUTPUT_BYTES_MAX).clone_into(&mut remark.output);
                 let is_more = !stderr.is_empty();
                 end_of(if is_more { log } else { "" }, LOG_BYTES_MAX).clone_into(&mut remark.log);
             }
-            return Self::Complete { result, remark };
+            return Self::Complete { result: found, remark };
         }
         // Many programs print their errors to stdout.
         let tail = if stderr.is_empty() { output } else { stderr };
@@ -124,8 +121,8 @@ impl Settlement {
     }
 
     /// Completes a job with the result that was found, or with the reason why there is none.
-    pub(super) fn of_result(ScanResult { result, problem: note }: ScanResult) -> Self {
-        Self::Complete { result, remark: Diagnostics { note, ..Diagnostics::default() } }
+    pub(super) fn of_result(result: ScanResult) -> Self {
+        Self::Complete { result, remark: Diagnostics::default() }
     }
 
     pub(super) fn name(&self) -> &'static str {
@@ -142,7 +139,9 @@ impl Settlement {
             Self::Fail(why, _) | Self::FailForGood(why) | Self::Postpone { why, .. } => {
                 Some(why.clone())
             }
-            Self::Complete { remark, .. } => remark.note.clone(),
+            Self::Complete { result, .. } => {
+                result.problem.as_ref().map(|reason| format!("its result is omitted: {reason}"))
+            }
             Self::FailScript(failure) => Some(failure.error.clone()),
             Self::Release { .. } | Self::Restart(_) => None,
         }
@@ -162,12 +161,9 @@ impl Settlement {
             return None;
         }
         match self {
-            Self::Complete { result: Some(_), remark } => {
-                let note = Some(format!("the server refuses its result: {}", error.error));
-                Some(Self::Complete {
-                    result: None,
-                    remark: Diagnostics { note, ..remark.clone() },
-                })
+            Self::Complete { result: ScanResult { result: Some(_), .. }, .. } => {
+                let reason = format!("the servers rejected it: {}", error.error);
+                Some(Self::of_result(ScanResult::nothing(reason)))
             }
             Self::Fail(said, delays) => plainer(said).map(|said| Self::Fail(said, *delays)),
             Self::FailScript(failure) => plainer(&failure.error)
@@ -220,8 +216,9 @@ impl Settlement {
                 {
                     return Err(error);
                 }
-                let result = result.clone();
-                let request = CompleteRequest { work_id, token, result, then: vec![] };
+                let mut request = CompleteRequest::new(work_id, token);
+                request.result.clone_from(&result.result);
+                request.result_omitted.clone_from(&result.problem);
                 match next {
                     Some(claim) => Ok(client.complete_and_claim(&request, claim).await?.1),
                     None => client.complete(&request).await.map(|_| None),
@@ -289,8 +286,8 @@ impl Diagnostics {
         Self { log: end_of(log, LOG_BYTES_MAX).to_owned(), ..Self::default() }
     }
 
-    /// Stores the remark as the job's last progress, unless the command has reported its own progress. If the token
-    /// doesn't allow to find that out, only a remark with a note is stored: it reports a lost result.
+    /// Stores the remark as the job's last progress, unless the command has reported its own progress, or the token
+    /// doesn't allow to find that out.
     pub(super) async fn leave(
         &self,
         client: &Client,
@@ -298,7 +295,7 @@ impl Diagnostics {
     ) -> Result<(), ClientError> {
         let Some(progress) = self.as_progress() else { return Ok(()) };
         let is_stored = match is_free(client, work).await {
-            Err(error) if lacks_scope(&error) => self.note.is_some(),
+            Err(error) if lacks_scope(&error) => false,
             is_free => is_free?,
         };
         if !is_stored {
@@ -313,10 +310,8 @@ impl Diagnostics {
     }
 
     fn as_progress(&self) -> Option<Box<RawValue>> {
-        let Self { note, output, log } = self;
-        let texts = [("note", note.as_deref()), ("output", Some(&**output)), ("log", Some(&**log))];
-        let said = texts.into_iter().filter_map(|(name, text)| Some((name, text?)));
-        let said: BTreeMap<_, _> = said.filter(|(_, text)| !text.is_empty()).collect();
+        let texts = [("output", &self.output), ("log", &self.log)];
+        let said: BTreeMap<_, _> = texts.into_iter().filter(|(_, text)| !text.is_empty()).collect();
         if said.is_empty() {
             return None;
         }
@@ -368,10 +363,13 @@ mod tests {
     fn what_a_server_refuses_is_left_out_and_the_rest_is_reported() {
         let refused = |code| ClientError::Api(Box::new(ApiError::new(code, "It is too deep.")));
         let result = to_raw_value(&1).ok();
-        let complete = Settlement::Complete { result, remark: Diagnostics::default() };
+        let complete = Settlement::of_result(ScanResult { result, problem: None });
         let rest = complete.without(&refused(Code::InvalidJson)).unwrap();
         assert!(rest.detail().unwrap().ends_with("It is too deep."));
-        assert!(matches!(rest, Settlement::Complete { result: None, .. }));
+        assert!(matches!(
+            rest,
+            Settlement::Complete { result: ScanResult { result: None, .. }, .. }
+        ));
         assert!(rest.without(&refused(Code::InvalidJson)).is_none());
         assert!(complete.without(&refused(Code::StaleToken)).is_none());
         let fail = Settlement::fail("a\u{1f600}\u{0}".to_owned());

@@ -136,3 +136,24 @@ fn the_output_of_a_command_is_followed_while_it_runs() {
     assert!(has_both(&printed) && printed.ends_with("three"), "{printed}");
     worker.terminate().with_code(0);
 }
+
+#[test]
+#[ignore = "slow"]
+fn more_than_a_hundred_matching_jobs_require_a_limit() {
+    let (user, _server) = after_a_bad_night();
+    let count = |state| user.queue(&["count", "mail", "--state", state]).with_code(0);
+
+    for verb in ["retry", "discard"] {
+        assert!(user.queue(&[verb, "--queue", "mail"]).stderr(2).contains("--all"));
+        assert!(user.queue(&[verb, "--error", "refused"]).stderr(2).contains("--all"));
+    }
+    assert_eq!(count("failed"), "200");
+
+    user.queue(&["retry", "--queue", "mail", "--all"]).with_code(0);
+    user.queue(&["cancel", "--queue", "mail"]).with_code(2);
+    assert_eq!(count("pending"), "200");
+
+    user.queue(&["cancel", "--queue", "mail", "--limit", "150"]).with_code(0);
+    user.queue(&["cancel", "--queue", "mail"]).with_code(0);
+    assert_eq!(count("cancelled"), "200");
+}

@@ -187,6 +187,6 @@ async fn do_a_job(client: &Client, worker: &str) -> Result<(), String> {
     let claimed = client.claim(claim).await.map_err(failed("claim"))?;
     let Some(Work::Granted(job)) = claimed.value.work else { return Ok(()) };
     let (work_id, token) = (job.work_id, job.token);
-    let complete = CompleteRequest { work_id, token, result: None, then: vec![] };
+    let complete = CompleteRequest::new(work_id, token);
     client.complete(&complete).await.map(drop).map_err(failed("complete"))
 }

@@ -247,7 +247,7 @@ impl<'load> TypedClient<'load> {
 
     fn complete(&self, work_id: JobId, token: Token) {
         let job = work_id.to_string();
-        let complete = CompleteRequest { work_id, token, result: None, then: vec![] };
+        let complete = CompleteRequest::new(work_id, token);
         match self.runtime.block_on(self.client.complete(&complete)) {
             Ok(_) => self.load.note_completed(&job, token.0),
             Err(error) => self.load.fail(format!("a typed completion: {error:?}")),

@@ -94,7 +94,7 @@ async fn a_waiting_claim_gets_a_job_that_is_extended_and_completed() {
         client.heartbeat(&beats).await.unwrap().value.items[0].status,
         HeartbeatStatus::Extended
     );
-    client.complete(&CompleteRequest { work_id, token, result: None, then: vec![] }).await.unwrap();
+    client.complete(&CompleteRequest::new(work_id, token)).await.unwrap();
     assert_eq!(
         client.heartbeat(&beats).await.unwrap().value.items[0].status,
         HeartbeatStatus::Lost

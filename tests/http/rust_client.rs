@@ -125,8 +125,9 @@ async fn a_worker_keeps_its_leases_and_tells_what_came_of_each_job() {
     assert_eq!(ended("refuses").await.unwrap(), refused);
     assert_eq!(ended("chains").await.unwrap().1, json!("chained"));
     assert_eq!(ended("panics").await.unwrap().2, "panicked: on purpose");
-    let (state, _, error) = ended("overflows").await.unwrap();
-    assert!(state == "failed" && error.contains("rejected its result"), "{state}: {error}");
+    assert_eq!(ended("overflows").await.unwrap().0, "completed");
+    let overflowed = client.get(&"overflows".parse().unwrap(), Duration::ZERO).await.unwrap();
+    assert!(overflowed.value.job.result_omitted.unwrap().contains("the limit is 262144"));
     stop.send(()).unwrap();
     timeout(TIMEOUT, running).await.unwrap().unwrap().unwrap();
     let jobs = client.work_status().await.unwrap().value.by_status;

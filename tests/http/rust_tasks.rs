@@ -344,7 +344,7 @@ async fn heartbeat_that_overtakes_a_completion_does_not_stop_the_function() {
                 () = ready(()) => {}
             }
             let (work_id, token) = (job.work_id.clone(), job.token);
-            other.complete(&CompleteRequest { work_id, token, result: None, then: vec![] }).await?;
+            other.complete(&CompleteRequest::new(work_id, token)).await?;
             job.progress(&1)?;
             assert!(timeout(3 * NAP, job.lost()).await.is_err());
             completion.await?;

@@ -1,8 +1,11 @@
-//! The rules of log version 10 for jobs without options: attempts, suspects, cancelled runs and follow-up jobs.
+//! What happens without options: attempts, suspects, cancelled runs, follow-up jobs, omitted results and schedules.
 
 use serde_json::{Value, json};
 
-use crate::support::{TestNode, eventually, ids, poll, read_reply};
+use crate::{
+    closed::{as_operator, closed, create, send},
+    support::{TestNode, eventually, ids, poll, read_reply},
+};
 
 async fn started() -> TestNode {
     let site = TestNode::start().await;
@@ -114,4 +117,82 @@ async fn follow_up_jobs_enter_an_overfull_queue_which_is_reported() {
 
     site.put("/queues/small", r#"{"max_jobs": 100}"#).await;
     eventually("it is cleared", async || overfull().await.is_empty()).await;
+}
+
+/// Runs a parent with one child, on which another job depends. The child reports `progress` and then `completion`. Returns the
+/// child as a job, as a dependency and as a row.
+async fn views_of_child(progress: Value, completion: Value) -> [Value; 3] {
+    let site = started().await;
+    site.add(json!({"work_id": "parent", "lease_ms": "10m"})).await;
+    let page = json!({"name": "c", "total": 1, "items": [{"payload": 1}]});
+    site.settle("children", &site.claim().await, page).await;
+    let child = site.claim().await;
+    site.add(json!({"payload": 1, "depends_on": [child["work_id"]]})).await;
+
+    site.settle("heartbeat", &child, json!({"progress": progress})).await;
+    site.settle("complete", &child, completion).await;
+
+    let job = site.job(child["work_id"].as_str().unwrap()).await;
+    let dependent = site.call("/work/claim", json!({"dependencies": true})).await;
+    let rows = site.get("/work/children/parent").await.json();
+    [job, dependent["work"]["dependencies"][0].clone(), rows["items"][0].clone()]
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_reader_learns_why_a_result_is_omitted() {
+    let [job, dependency, row] =
+        views_of_child(json!(1), json!({"result_omitted": "too large"})).await;
+
+    assert_eq!(json!([job["state"], job["result_omitted"]]), json!(["completed", "too large"]));
+    for view in [&dependency, &row] {
+        assert_eq!(view["omitted"], true, "{view}");
+        assert!(view["omitted_reason"].as_str().unwrap().ends_with("too large"), "{view}");
+    }
+    assert!([job, dependency, row].iter().all(|view| view["result"].is_null()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_result_that_an_older_worker_changed_counts_as_omitted() {
+    let note = json!({"quorate.result": {"attempt": 1, "change": " is a Map"}});
+    let [job, dependency, row] = views_of_child(note, json!({"result": "Map(0) {}"})).await;
+
+    assert!(job["result_omitted"].is_string() && job["result"] == "Map(0) {}", "{job}");
+    assert!(dependency["omitted_reason"].is_string() && row["omitted_reason"].is_string());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_that_would_expire_before_it_is_due_is_rejected() {
+    let site = started().await;
+    let in_an_hour_ms = site.handle.wall_ms() + 3_600_000;
+    for job in [
+        json!({"delay_ms": "1h", "expires_in_ms": "1m"}),
+        json!({"run_at_ms": in_an_hour_ms, "expires_in_ms": "1m"}),
+    ] {
+        let reply = site.post("/work/add", &job.to_string()).await;
+        assert_eq!(json!([reply.status, reply.json()["field"]]), json!([400, "expires_in_ms"]));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restricted_token_sets_only_the_schedules_of_its_queues() {
+    let site = closed().await;
+    site.until_upgraded().await;
+    let token = create(&site, json!({"name": "m", "scopes": ["work"], "queues": ["mail*"]})).await;
+    let hourly = |job: Value| json!({"every_ms": "1h", "job": job});
+    let billing = hourly(json!({"queue": "billing"}));
+    assert_eq!(as_operator(&site, "PUT /schedules/bill", billing.clone()).await.status, 201);
+
+    for (call, body, status) in [
+        ("PUT /schedules/digest", hourly(json!({"queue": "mail"})), 201),
+        ("PUT /schedules/digest", hourly(json!({"queue": "mail", "priority": 9})), 200),
+        ("PUT /schedules/digest", hourly(json!({"queue": "mail", "group": "g"})), 403),
+        ("PUT /schedules/other", billing, 403),
+        ("PUT /schedules/bill", hourly(json!({"queue": "mail"})), 400),
+        ("DELETE /schedules/bill", json!({}), 403),
+    ] {
+        let reply = send(&site, call, &token, body).await;
+        assert_eq!(reply.status, status, "{call}: {reply:?}");
+    }
+    let kept = as_operator(&site, "GET /schedules/bill", json!({})).await.json();
+    assert_eq!(kept["job"]["queue"], "billing", "{kept}");
 }

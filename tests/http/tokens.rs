@@ -34,6 +34,7 @@ const WHO: &[(&str, &str)] = &[
         "GET /peers, GET /work/saved/{work_id}, GET /work/children/{work_id}",
     ),
     ("add claim work admin", "POST /work/children"),
+    ("add manage work admin", "PUT /schedules/{name}"),
     ("add work admin", "POST /work/add, POST /work/add_batch"),
     (
         "claim work admin",
@@ -49,7 +50,7 @@ const WHO: &[(&str, &str)] = &[
     ),
     (
         "manage admin",
-        "DELETE /work/logs/{work_id}, POST /work/bulk, PUT /schedules/{name}, DELETE /schedules/{name}, POST /schedules/{name}/pause, \
+        "DELETE /work/logs/{work_id}, POST /work/bulk, DELETE /schedules/{name}, POST /schedules/{name}/pause, \
          POST /schedules/{name}/resume, POST /schedules/{name}/run, PUT /dead-letters, PUT /retention, PUT /queues/{name}, \
          POST /queues/{name}/pause, POST /queues/{name}/resume, POST /queues/{name}/purge, \
          POST /workers/{node_id}/drain, POST /workers/{node_id}/resume",

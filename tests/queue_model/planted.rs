@@ -295,7 +295,7 @@ pub(crate) enum Rule {
     ReportsEndCancelledRuns,
     ParentsAwaitCancelledRuns,
     AncestorsAwaitCancelledRuns,
-    FollowUpsAlwaysFit,
+    SchedulesKeepTheirQueue,
     MissedCallsStop,
     StartedStepsAreRequired,
     ReceivesAreRequired,
@@ -692,7 +692,7 @@ const RULES_OF_SAFE_DEFAULTS: [Rule; 7] = [
     Rule::GroupsAwaitCancelledRuns,
     Rule::DependentsAwaitCancelledRuns,
     Rule::ReportsEndCancelledRuns,
-    Rule::FollowUpsAlwaysFit,
+    Rule::SchedulesKeepTheirQueue,
 ];
 
 /// Within so many seeds each has to be noticed.

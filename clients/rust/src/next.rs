@@ -66,7 +66,7 @@ mod tests {
 
     fn completion() -> CompleteRequest {
         let work_id = JobId::parse("a").unwrap();
-        CompleteRequest { work_id, token: Token(7), result: None, then: vec![] }
+        CompleteRequest::new(work_id, Token(7))
     }
 
     fn claim() -> ClaimRequest {

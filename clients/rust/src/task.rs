@@ -3,7 +3,7 @@
 use std::{fmt, marker::PhantomData, time::Duration};
 
 use serde::{Serialize, de::DeserializeOwned};
-use serde_json::{Value, value::RawValue};
+use serde_json::value::RawValue;
 
 use crate::{
     Client, ClientError,
@@ -39,8 +39,8 @@ pub enum TaskError {
     /// The job has failed, was cancelled or has expired.
     #[error("job {} ended as {}: {}", .0.work_id, .0.state.as_str(), .0.error.as_deref().unwrap_or("no error"))]
     Unsuccessful(Box<Job>),
-    /// The job has completed, but its retention has ended, or its worker couldn't store the result unchanged.
-    #[error("job {} completed, but its result is no longer stored, or was truncated or changed", .0.work_id)]
+    /// The job has completed, but its retention has ended, or its worker couldn't store the result.
+    #[error("job {} completed, but its result is omitted: {}", .0.work_id, .0.result_omitted.as_deref().unwrap_or("its retention has ended"))]
     ResultLost(Box<Job>),
 }
 
@@ -111,9 +111,7 @@ impl<Output: DeserializeOwned> Added<Output> {
         let result = job.result.as_deref().unwrap_or(RawValue::NULL);
         match job.state {
             state if !is_terminal(state) => Err(TaskError::Unfinished(job)),
-            JobState::Completed if is_changed(&job) || is_truncated(result) => {
-                Err(TaskError::ResultLost(job))
-            }
+            JobState::Completed if is_result_lost(&job) => Err(TaskError::ResultLost(job)),
             JobState::Completed => Ok(serde_json::from_str(result.get())?),
             _ => Err(TaskError::Unsuccessful(job)),
         }
@@ -125,21 +123,6 @@ fn last_error(job: &Job) -> String {
     error.map_or_else(String::new, |error| format!("; its last error: {error}"))
 }
 
-/// Whether only a tombstone is left, or a Python or TypeScript worker has noted that it changed the result.
-fn is_changed(job: &Job) -> bool {
-    let progress =
-        job.progress.as_ref().and_then(|it| serde_json::from_str::<Value>(it.get()).ok());
-    let noted_in = progress.and_then(|it| it["quorate.result"]["attempt"].as_u64());
-    (job.tombstone && job.result.is_none())
-        || noted_in.is_some_and(|attempt| Some(attempt) == job.attempt.map(u64::from))
-}
-
-/// Whether a Python or TypeScript worker has cut this result, because it was too large.
-pub(crate) fn is_truncated(result: &RawValue) -> bool {
-    let Ok(text) = serde_json::from_str::<String>(result.get()) else { return false };
-    text.rsplit_once("… (").is_some_and(|(_, note)| {
-        let count = note.strip_prefix("cut: ").and_then(|it| it.strip_suffix(" characters)"));
-        note == "the rest was too large for a result)"
-            || count.is_some_and(|it| it.parse::<u64>().is_ok())
-    })
+fn is_result_lost(job: &Job) -> bool {
+    job.result_omitted.is_some() || (job.tombstone && job.result.is_none())
 }

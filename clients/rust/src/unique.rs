@@ -46,7 +46,7 @@ mod tests {
         let shared = Coalescing::new(client.clone());
         let job = || AddRequest { unique: Some("k".to_owned()), ..AddRequest::default() };
         let work_id = JobId::parse("a").unwrap();
-        let done = CompleteRequest { work_id, token: Token(7), result: None, then: vec![job()] };
+        let done = CompleteRequest { then: vec![job()], ..CompleteRequest::new(work_id, Token(7)) };
         let claim = || ClaimRequest::new(WorkerId::parse("w").unwrap());
         let batch = AddBatchRequest { items: vec![job()], atomic: true, request_id: None };
         let hourly = SetScheduleRequest::parse(br#"{"every_ms": "1h"}"#).unwrap();

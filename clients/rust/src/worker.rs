@@ -12,7 +12,7 @@ use std::{
 };
 
 use serde::{Serialize, de::DeserializeOwned};
-use serde_json::value::{RawValue, to_raw_value};
+use serde_json::value::to_raw_value;
 use tokio::{
     runtime::Handle,
     signal,
@@ -20,6 +20,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
+use self::result::JobResult;
 use crate::{
     Client, ClientError, Coalescing,
     calls::milliseconds,
@@ -32,6 +33,7 @@ use crate::{
 };
 
 mod failure;
+mod result;
 pub(crate) mod resume;
 mod slots;
 mod tasks;
@@ -212,7 +214,7 @@ const fn is_of_proxy(error: &ClientError) -> bool {
 
 /// The outcome of a job.
 enum JobOutcome {
-    Completed(Option<Box<RawValue>>),
+    Completed(JobResult),
     Failed(Failure),
     /// The function wasn't called. The job goes back, and its attempt doesn't count.
     NotBegun,
@@ -221,12 +223,10 @@ enum JobOutcome {
 }
 
 fn completed(result: impl Serialize) -> JobOutcome {
-    match to_raw_value(&result) {
-        Ok(result) => JobOutcome::Completed(Some(result).filter(|result| result.get() != "null")),
-        Err(error) => {
-            JobOutcome::Failed(Failure::for_good(format!("its result isn't valid JSON: {error}")))
-        }
-    }
+    JobOutcome::Completed(match JobResult::of(&result) {
+        JobResult::Value(json) if json.get() == "null" => JobResult::None,
+        result => result,
+    })
 }
 
 /// A job that a [`Worker`]'s function got. It has all fields of [`GrantedWork`]; `job.token` is the fencing token.
@@ -366,14 +366,13 @@ impl Claimed {
     /// or added twice. The function's return value is then ignored.
     ///
     /// # Errors
-    /// The errors of [`Client::complete`], and an error if the result can't be written as JSON, or the workflow is stopped.
+    /// The errors of [`Client::complete`], and an error if the workflow is stopped.
     pub async fn complete(
         &self,
         result: &(impl Serialize + Sync),
         then: Vec<AddRequest>,
     ) -> Result<(), Failure> {
-        let result = to_raw_value(result)?;
-        let request = CompleteRequest { then, ..self.completion(Some(result)) };
+        let request = CompleteRequest { then, ..self.completion(JobResult::of(result)) };
         if self.may_be_workflow() {
             self.proceed_to_end().await?;
         }
@@ -393,8 +392,17 @@ impl Claimed {
         secret.map_or_else(|| text.to_owned(), |secret| text.replace(secret, "***"))
     }
 
-    fn completion(&self, result: Option<Box<RawValue>>) -> CompleteRequest {
-        CompleteRequest { work_id: self.work_id.clone(), token: self.token, result, then: vec![] }
+    fn completion(&self, result: JobResult) -> CompleteRequest {
+        let mut request = CompleteRequest::new(self.work_id.clone(), self.token);
+        match result {
+            JobResult::None => {}
+            JobResult::Value(json) => request.result = Some(json),
+            JobResult::Omitted(reason) => {
+                tracing::warn!(job = %self.work_id, "the job's result is omitted: {reason}");
+                request.result_omitted = Some(self.masked(&reason));
+            }
+        }
+        request
     }
 
     fn release(&self) -> ReleaseRequest {
@@ -501,15 +509,14 @@ impl Claimed {
             } else {
                 let is_lost =
                     matches!(&error, ClientError::Api(error) if error.code == Code::StaleToken);
-                // A refused access token says nothing about the result, so the job must not fail for it.
-                if is_lost || error.is_unauthorized() || !matches!(ended, JobOutcome::Completed(_))
-                {
+                // A refused access token says nothing about the result, so that must not be omitted.
+                let has_result = matches!(ended, JobOutcome::Completed(JobResult::Value(_)));
+                if is_lost || error.is_unauthorized() || !has_result {
                     self.claimed.lease.end();
                     return;
                 }
-                ended = JobOutcome::Failed(Failure::for_good(format!(
-                    "the servers rejected its result: {error}"
-                )));
+                let reason = format!("the servers rejected it: {error}");
+                ended = JobOutcome::Completed(JobResult::Omitted(reason));
             }
             match self.end(client, &ended, None).await {
                 Ok(_) => return,

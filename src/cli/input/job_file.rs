@@ -24,10 +24,7 @@ use self::cells::Column;
 pub(crate) use self::{error::ImportError, format::JobReader, parsed_job::ParsedJob};
 use super::decoded::{Source, text_reader};
 use crate::{
-    cli::{
-        base::Failure,
-        output::{report::print_stderr, times::now_ms},
-    },
+    cli::{base::Failure, output::report::print_stderr},
     client::ClientError,
     wire::AddRequest,
 };
@@ -52,9 +49,17 @@ impl JobDefaults {
         serde_json::to_vec(&options).map_or(0, |it| it.len() - "{}".len())
     }
 
-    /// Fills in the values that the job lacks.
-    pub(crate) fn apply(&self, job: &mut AddRequest) {
+    /// Fills in the values that the job lacks. Fails if the job names another queue than the command.
+    pub(crate) fn apply(&self, job: &mut AddRequest) -> Result<(), String> {
         let all = &self.job;
+        if let (Some(own), Some(named)) = (&job.queue, &all.queue)
+            && own != named
+        {
+            return Err(format!(
+                "its `queue` is {own}, but the command names {named}. To use each job's own queue, name none. If `queue` is data, rename it"
+            ));
+        }
+
         macro_rules! fill {
             ($($field:ident)*) => { $(job.$field = job.$field.take().or_else(|| all.$field.clone());)* };
         }
@@ -79,6 +84,7 @@ impl JobDefaults {
         for (key, value) in &all.tags {
             job.tags.entry(key.clone()).or_insert_with(|| value.clone());
         }
+        Ok(())
     }
 }
 
@@ -94,7 +100,7 @@ pub(crate) struct HintPrinter {
 impl HintPrinter {
     /// Prints the new hints of a job.
     pub(crate) fn check(&mut self, job: &AddRequest, line: u64, progress: &ProgressBar) {
-        for hint in job.hints_at(now_ms).iter().flat_map(|hints| split_hints(hints)) {
+        for hint in job.hint.iter().flat_map(|hints| split_hints(hints)) {
             if self.count <= HINTS_MAX && self.printed.insert(hint.replace(char::is_numeric, "")) {
                 self.print(line, &hint, progress);
             }

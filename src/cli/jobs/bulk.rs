@@ -23,22 +23,42 @@ use crate::{
     },
 };
 
+/// The most jobs that a filter may match without `--limit` or `--all`.
+const UNCONFIRMED_MAX: u64 = 100;
+
 /// How many of the matching jobs to process.
 #[derive(Debug, Clone, Copy, Args)]
 pub(super) struct JobLimitArgs {
-    /// Process at most this many jobs, oldest first.
-    #[arg(long, value_name = "N", requires = "filter", default_value_t = 100,
-          value_parser = clap::value_parser!(u64).range(1..))]
-    pub(super) limit: u64,
+    /// Process at most this many jobs, oldest first. More than 100 matching jobs require this or --all.
+    #[arg(long, value_name = "N", requires = "filter", value_parser = clap::value_parser!(u64).range(1..))]
+    limit: Option<u64>,
     /// Process all matching jobs.
     #[arg(long, requires = "filter", conflicts_with = "limit")]
-    pub(super) all: bool,
+    all: bool,
 }
 
 impl JobLimitArgs {
-    /// Returns the maximum number of jobs.
-    pub(super) fn maximum(self) -> u64 {
-        if self.all { u64::MAX } else { self.limit }
+    /// Returns the maximum number of jobs. Fails if the user gave none, and too many match.
+    pub(super) async fn maximum(
+        self,
+        session: &Session,
+        bulk: &BulkOperation,
+        is_dry: bool,
+    ) -> Result<u64, Failure> {
+        if let Some(limit) = self.limit {
+            return Ok(limit);
+        }
+        if self.all || is_dry {
+            return Ok(u64::MAX);
+        }
+
+        if bulk.matches_more_than(session, UNCONFIRMED_MAX).await? {
+            return Err(Failure::usage(format!(
+                "more than {UNCONFIRMED_MAX} jobs match, so none was {}. Add --all or --limit N; --dry-run counts them",
+                bulk.done()
+            )));
+        }
+        Ok(UNCONFIRMED_MAX)
     }
 }
 
@@ -93,7 +113,7 @@ impl BulkOperation {
     pub(super) fn skipped(&self, count: u64) -> String {
         let why = match self.deed {
             BulkDeed::Retry => {
-                "a dependency expired and is gone (use --ignore-dependencies to run without it), or the queue was deleted, or the payload exceeds the queue's max_bytes, or the retry could undo a workflow's compensation. `queue retry ID` explains each case"
+                "a dependency expired and is gone (use --ignore-dependencies to run without it), or the queue was deleted, or the payload exceeds the queue's max_bytes, or a workflow has unsaved steps, or the retry could undo a workflow's compensation. `queue retry ID` explains each case"
             }
             BulkDeed::Change if self.change.as_ref().is_some_and(|it| it.back) => {
                 "the source queue was deleted (use --to QUEUE), or the job was claimed or has ended"
@@ -196,6 +216,18 @@ impl BulkOperation {
             None => Exit::OK,
         };
         self.end(session, &BulkResponse { count: count.get(), ..last }, exit)
+    }
+
+    /// A token with the scope `work` may only count the jobs, and one with `manage` may only make a dry run.
+    async fn matches_more_than(&self, session: &Session, most: u64) -> Result<bool, Failure> {
+        let count = Cell::new(0);
+        match self.rounds(session, most + 1, true, &count).await {
+            Ok(_) => Ok(count.get() > most),
+            Err(failure) if failure.exit == Exit::DENIED => {
+                Ok(session.client.count(&self.which()).await?.value.count > most)
+            }
+            Err(failure) => Err(failure),
+        }
     }
 
     /// Warns if the filter names a queue that doesn't exist. That is no error, because a script may clean up a queue that never

@@ -20,7 +20,7 @@ Examples:
   queue cancel --tag campaign=spring --all
   queue cancel --queue mail --added-before 2d --dry-run
 
-Without --all or --limit, it stops after 100 jobs. To cancel all jobs of a queue, `queue purge` is
+More than 100 jobs require --all or --limit. To cancel all jobs of a queue, `queue purge` is
 faster. Cancelling a parent or a batch also cancels its unfinished children, and theirs.";
 
 /// Cancel jobs; workers that run them are notified at their next heartbeat.
@@ -54,6 +54,7 @@ impl CancelArgs {
         let deed = BulkDeed::Cancel;
         let states = if self.state.is_empty() { deed.states(None) } else { self.state };
         let bulk = BulkOperation::new(deed, which.filter(states));
-        bulk.run(session, amount.maximum(), dry_run).await
+        let maximum = amount.maximum(session, &bulk, dry_run).await?;
+        bulk.run(session, maximum, dry_run).await
     }
 }

@@ -141,7 +141,8 @@ impl ChangedJobsArgs {
             by,
             ..BulkOperation::new(deed, which.filter(states))
         };
-        bulk.run(session, amount.maximum(), dry_run).await
+        let maximum = amount.maximum(session, &bulk, dry_run).await?;
+        bulk.run(session, maximum, dry_run).await
     }
 }
 

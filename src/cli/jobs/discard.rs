@@ -45,15 +45,17 @@ impl DiscardArgs {
                 .run_among(session, ids, dry_run)
                 .await;
         }
-        let mut left = amount.maximum();
         let queue = found_by.queue_alone().filter(|_| !dry_run).cloned();
+        let deed = BulkDeed::Discard;
+        let bulk = BulkOperation::new(deed, found_by.filter(deed.states(None)));
+        let mut left = match work_id {
+            Some(_) => 1,
+            None => amount.maximum(session, &bulk, dry_run).await?,
+        };
         if work_id.is_none() && queue.is_none() {
-            let (deed, change, by) = (BulkDeed::Discard, None, None);
-            let filter = found_by.filter(deed.states(None));
-            return BulkOperation { change, by, ..BulkOperation::new(deed, filter) }
-                .run(session, left, dry_run)
-                .await;
+            return bulk.run(session, left, dry_run).await;
         }
+
         let mut count = 0;
         loop {
             let limit = page_size(left);

@@ -47,7 +47,7 @@ pub(crate) struct GetArgs {
     #[arg(value_name = "ID", value_parser = JobId::parse)]
     work_id: JobId,
     /// Wait until the job has ended; `--wait=DURATION` limits the wait. Exit code 7 if the job didn't complete,
-    /// 5 on timeout.
+    /// 5 on timeout, 1 if its result is omitted.
     #[arg(long, value_name = "DURATION", value_parser = config::duration,
           num_args = 0..=1, require_equals = true, default_missing_value = FOREVER)]
     wait: Option<Duration>,
@@ -66,10 +66,18 @@ pub(super) async fn show(
     wait: Option<Duration>,
 ) -> Result<Exit, Failure> {
     let response = session.client.get(work_id, wait.unwrap_or_default()).await?;
+    let omission = response.value.job.result_omitted.as_ref();
     let exit = match wait {
+        Some(_) if omission.is_some() => Exit::FAILED,
         Some(_) => Exit::of_job(&response.value.job),
         None => Exit::OK,
     };
+
+    if let Some(reason) = omission {
+        print_stderr(&format!(
+            "job {work_id} has completed, but its result is omitted: {reason}\n"
+        ));
+    }
     if has_removed_result(&response.value.job) && session.style.is_json() {
         print_stderr(&format!("warning: the result of job {work_id} was {REMOVED}\n"));
     }
@@ -121,6 +129,7 @@ fn pairs(job: &Job, saved: Option<&SavedSummary>) -> Vec<(&'static str, Cell)> {
         ("payload", job.payload.as_deref().map(text)),
         ("progress", job.progress.as_deref().map(text)),
         ("result", job.result.as_deref().map(text)),
+        ("result omitted", job.result_omitted.clone()),
         ("result", has_removed_result(job).then(|| format!("({REMOVED})"))),
         (
             if current_error(job).is_some() { "error" } else { "earlier error" },

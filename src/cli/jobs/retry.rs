@@ -21,7 +21,7 @@ use crate::{
     },
     client::{Answer, ClientError},
     queue::{JobId, JobState, QueueName, StepName},
-    wire::{BulkDeed, PAGE_MAX, Retried, RetriedJobs, RetryRequest, RetryResponse, SavedSummary},
+    wire::{BulkDeed, Retried, RetriedJobs, RetryRequest, RetryResponse, SavedSummary},
 };
 
 const EXAMPLES: &str = "\
@@ -34,7 +34,7 @@ Examples:
   queue retry --error 'connection refused' --ended-since 03:00 --all
   queue retry --queue mail --state expired --limit 10
 
-Without --all or --limit, it stops after 100 jobs. `queue errors` shows the errors of failed jobs.
+More than 100 jobs require --all or --limit. `queue errors` shows the errors of failed jobs.
 Retrying a batch also retries its unsuccessful children. So does retrying a parent, unless it has
 acted on their failure.
 
@@ -114,26 +114,26 @@ impl RetryArgs {
             let ids = self.work_id.into_iter().chain(self.more);
             return bulk.run_among(session, ids, self.dry_run).await;
         }
-        let JobLimitArgs { all, limit } = self.amount;
+        if let Some(work_id) = self.work_id {
+            return once(Retried::Job { work_id }).await;
+        }
+
         let state = self.state.unwrap_or(JobState::Failed);
-        match (self.work_id, self.which.queue_alone().filter(|_| !ignore_dependencies).cloned()) {
-            (Some(work_id), _) => once(Retried::Job { work_id }).await,
-            (None, Some(queue)) if self.dry_run => {
-                let limit = if all { PAGE_MAX } else { page_size(limit) };
-                let which = Retried::Jobs(RetriedJobs { queue, state, limit });
-                once(which).await
+        let queue = self.which.queue_alone().filter(|_| !ignore_dependencies).cloned();
+        // Without a state, the server also selects the jobs that an earlier retry left blocked.
+        let states = self.state.or((!ignore_dependencies).then_some(state));
+        let filter = self.which.filter(states.into_iter().collect());
+        let bulk = BulkOperation { filter, ..bulk };
+        let maximum = self.amount.maximum(session, &bulk, self.dry_run).await?;
+
+        match queue {
+            Some(queue) if self.dry_run => {
+                once(Retried::Jobs(RetriedJobs { queue, state, limit: page_size(maximum) })).await
             }
-            (None, Some(queue)) => {
-                let limit = if all { None } else { Some(limit) };
-                retry_many(session, &queue, state, limit).await
+            Some(queue) => {
+                retry_many(session, &queue, state, (maximum < u64::MAX).then_some(maximum)).await
             }
-            (None, None) => {
-                // Without a state, the server also selects the jobs that an earlier retry left blocked.
-                let states = self.state.or((!ignore_dependencies).then_some(state));
-                let filter = self.which.filter(states.into_iter().collect());
-                let bulk = BulkOperation { filter, ..bulk };
-                bulk.run(session, self.amount.maximum(), self.dry_run).await
-            }
+            None => bulk.run(session, maximum, self.dry_run).await,
         }
     }
 }

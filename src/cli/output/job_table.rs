@@ -39,6 +39,7 @@ fn row(job: &Job, now_ms: u64) -> [Cell; 13] {
     let reason = last.filter(|_| is_waiting).and_then(|attempt| attempt.reason.as_deref());
     let outcome = current_error(job).or(reason).map(gist);
     let outcome = outcome.or_else(|| job.result.as_deref().map(|result| result.get().to_owned()));
+    let outcome = job.result_omitted.as_ref().map_or(outcome, |_| Some("(omitted)".to_owned()));
     [
         (&job.work_id).into(),
         name(job.queue.as_ref().map(QueueName::as_str)),

@@ -37,6 +37,7 @@ impl CompleteArgs {
             work_id: job.work_id,
             token: job.token,
             result: self.result.map(read).transpose()?,
+            result_omitted: None,
             then: vec![],
         };
         let response = session.client.complete(&request).await?;

@@ -8,7 +8,7 @@ use crate::{
             Call, no_job,
             scopes::{ADD, CLAIM, READ},
         },
-        convert::command,
+        convert::{command, present::results},
     },
     node::{Consistency, Unavailable, ValueAtRevision},
     queue::{
@@ -168,7 +168,7 @@ fn outcome_bytes(row: &RowView) -> usize {
 
 fn row(row: RowView) -> ChildRow {
     // The limit comes first, because a shortage cuts a job's error to 64 bytes.
-    let omitted_reason = row.is_omitted.then(|| {
+    let dropped_reason = row.is_omitted.then(|| {
         let limit = if row.job.is_some() {
             format!("a set keeps {} MiB of results, and the child is gone", SET_RESULT_BYTES_MAX >> 20)
         } else {
@@ -176,14 +176,17 @@ fn row(row: RowView) -> ChildRow {
         };
         format!("{limit}, so the result of child {} was dropped; store large results elsewhere, and return their address", row.index)
     });
+    let unstored_reason = results::omission(row.result.as_ref(), row.is_text)
+        .map(|reason| format!("the result of child {} is omitted: {reason}", row.index));
+    let omitted_reason = dropped_reason.or(unstored_reason);
+
     ChildRow {
         index: row.index,
         work_id: row.job.map(|(id, _)| id),
         state: row.state.into(),
-        result: saved::json(row.result.as_deref().and_then(|it| str::from_utf8(it).ok())),
+        result: results::value(row.result.as_ref()).unwrap_or_default(),
         error: row.error,
-        omitted: row.is_omitted,
+        omitted: omitted_reason.is_some(),
         omitted_reason,
-        as_text: row.is_text,
     }
 }

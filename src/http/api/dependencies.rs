@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::{
     http::{
         call::{Call, steps::DEPENDENCIES_A_STEP},
-        convert::present,
+        convert::present::results,
     },
     node::{Consistency, Unavailable},
     queue::{ClaimedJob, DependencyView, Grant, JobId, JobOrTombstone, JobState, State, WallMs},
@@ -56,7 +56,7 @@ impl Gone {
             JobId::parse(&made_up).expect("a fresh id is a name")
         };
         let state = if self.is_lost { JobState::Failed } else { JobState::Completed };
-        Dependency { work_id, state, result: None, omitted: !self.is_lost }
+        Dependency { work_id, state, result: None, omitted: !self.is_lost, omitted_reason: None }
     }
 }
 
@@ -86,9 +86,12 @@ pub(super) async fn of_claimed(
                 }
             };
             bytes += view.result.as_ref().map_or(0, bytes::Bytes::len);
-            let omitted = is_removed || view.result.is_some() && bytes > RESULTS_BYTES_MAX;
-            let result = view.result.filter(|_| !omitted).as_ref().map(present::json);
-            dependencies.push(Dependency { work_id: view.id, state: view.state, result, omitted });
+            let omitted_reason = results::omission(view.result.as_ref(), false);
+            let is_left_out = view.result.is_some() && bytes > RESULTS_BYTES_MAX;
+            let omitted = is_removed || is_left_out || omitted_reason.is_some();
+            let result = results::value(view.result.as_ref().filter(|_| !omitted));
+            let (work_id, state) = (view.id, view.state);
+            dependencies.push(Dependency { work_id, state, result, omitted, omitted_reason });
         }
     }
     Ok(all)
@@ -143,7 +146,10 @@ async fn read_state(call: &Call, grants: &[&Grant]) -> Result<Vec<Vec<Known>>, U
 
 /// A job's dependencies, in the job's order.
 fn known_in(call: &Call, state: &State, job: &JobId) -> Vec<Known> {
-    let classify = |view: DependencyView| {
+    let classify = |mut view: DependencyView| {
+        if view.result.is_some() && state.has_changed_result(&view.id) {
+            view.result = Some(results::changed());
+        }
         let is_removed = view.state == JobState::Completed
             && view.result.is_none()
             && state.outline(&view.id).is_some_and(|it| it.finished_at.is_none());
@@ -185,7 +191,7 @@ async fn complete(
                 it.state == view.state && view.queue.as_ref().is_none_or(|queue| *queue == it.queue)
             });
             let is_removed = job.is_none();
-            Ok((DependencyView { result: job.and_then(|it| it.result), ..view }, is_removed))
+            Ok((DependencyView { result: job.and_then(results::of_archived), ..view }, is_removed))
         }
         Known::Forgotten(mut gone, added_at) => {
             // A later job may have reused the id.
@@ -194,11 +200,12 @@ async fn complete(
                 gone.is_reused |= found.is_some_and(|later| call.sees(Some(&later.queue)));
                 return Err(gone);
             };
+            let queue = Some(job.queue.clone());
             let (state, result) = match job.dead_letter_of {
                 Some(_) => (JobState::Failed, None),
-                None => (job.state, job.result),
+                None => (job.state, results::of_archived(job)),
             };
-            Ok((DependencyView { id: gone.id, state, queue: Some(job.queue), result }, false))
+            Ok((DependencyView { id: gone.id, state, queue, result }, false))
         }
     }
 }

@@ -7,6 +7,7 @@ use crate::{
         answer::{Failure, Reply, SingleOrBatch, accepted},
         call::Call,
         convert::{
+            JobHint,
             command::{self, JobToAdd},
             present,
         },
@@ -20,7 +21,7 @@ use crate::{
 
 pub(super) async fn add(mut call: Call) -> Result<Reply, Failure> {
     let request = AddRequest::parse(&call.body_alone()?)?;
-    let hint = call.hint_of(&request);
+    let hint = JobHint::of(&request);
     let job = call.new_job(request, 0, call.idempotency_key.as_ref())?;
     let outcome = call.submit_one(command::add(vec![job])).await?;
     let (added, rev) = accepted(outcome, SingleOrBatch::Alone, present::added_one)?;
@@ -34,11 +35,8 @@ pub(super) async fn add(mut call: Call) -> Result<Reply, Failure> {
 pub(super) async fn add_batch(mut call: Call) -> Result<Reply, Failure> {
     let batch = AddBatchRequest::parse(&call.body_alone()?)?;
     let key = batch.request_id.or_else(|| call.idempotency_key.clone());
-    let hints: Vec<_> = batch
-        .items
-        .iter()
-        .map(|job| job.as_ref().map(|it| call.hint_of(it)).unwrap_or_default())
-        .collect();
+    let hints: Vec<_> =
+        batch.items.iter().map(|job| job.as_ref().map(JobHint::of).unwrap_or_default()).collect();
     let items = batch.items.into_iter().enumerate();
     let jobs = items.map(|(index, job)| {
         job.and_then(|job| call.new_job(job, index, key.as_ref())).map_err(|error| {

@@ -18,7 +18,7 @@ use crate::{
         answer::{Failure, Response},
         call::{
             AuditPolicy, Route,
-            scopes::{ADD, ADMIN, ANY, BACKUP, CHANGE, CLAIM, EVERYONE, MANAGE, READ},
+            scopes::{ADD, ADMIN, ANY, BACKUP, CHANGE, CLAIM, EVERYONE, MANAGE, READ, SCHEDULE},
         },
     },
     queue::{JobId, QueueName, ScheduleName, Scope, ShareName, TokenName, WorkerId},
@@ -526,10 +526,10 @@ fn schedules() -> Vec<Route> {
             .of::<ScheduleName>()
             .query::<GetScheduleQuery>(&["times", "consistency"])
             .returns::<ScheduleResponse>(),
-        Route::new(Method::PUT, "/schedules/{name}", MANAGE, schedules::set)
+        Route::new(Method::PUT, "/schedules/{name}", SCHEDULE, schedules::set)
             .audits(SCHEDULE_AUDIT)
             .fails(&[Code::IdConflict])
-            .with_summary("Creates a schedule (201) or replaces it (200).")
+            .with_summary("Creates a schedule (201) or replaces it (200). Its queue can't change.")
             .of::<ScheduleName>()
             .takes::<SetScheduleRequest>()
             .takes_idempotency_key()

@@ -16,7 +16,7 @@ use crate::{
     node::{Calendar, Consistency, InvalidRecurrence, Unavailable, ValueAtRevision},
     queue::{
         self, Action, JobId, JobOutline, MissedRunPolicy, OverlapPolicy, Recurrence, Rejection,
-        RequestId, ScheduleName, State, WallMs,
+        RequestId, ScheduleName, State, Version, WallMs,
     },
     wire::{
         ApiError, Done, GetScheduleQuery, MissedTimes, OperationRequest, Overlapping, Schedule,
@@ -77,6 +77,11 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
 pub(super) async fn set(mut call: Call) -> Result<Reply, Failure> {
     let name = call.named("schedule", ScheduleName::parse)?;
     let mut request = SetScheduleRequest::parse(&call.body_alone()?)?;
+    if call.limits().is_some() {
+        // Before this version, it could replace the schedule of another queue.
+        call.must_follow(Version::TENTH).await?;
+    }
+
     let request_id = request.request_id.take();
     let times = command::times(&request);
     let next = next_of(&times, call.server.handle.agreed_wall_ms())?;
@@ -93,7 +98,10 @@ pub(super) async fn set(mut call: Call) -> Result<Reply, Failure> {
     let set = command::set_schedule(name.clone(), request, known.or(next));
     let (done, _) = call.operate(request_id, Action::SetSchedule(Box::new(set))).await?;
     let OperationResult { is_new, duplicate, .. } = done;
-    let looked = |state: &State| state.schedule(&name).map(|found| with_last(state, found));
+    let looked = |state: &State| {
+        let found = state.schedule(&name).filter(|found| call.sees(Some(&found.job.queue)));
+        found.map(|found| with_last(state, found))
+    };
     let view = call.server.handle.read(Consistency::Linearizable, call.hold, looked).await;
     // The change is already applied, so if the read fails, the error "certainly not applied" would be wrong.
     let ValueAtRevision { value, rev } = view.map_err(|_| Unavailable::OutcomeUnknown)?;

@@ -80,7 +80,7 @@ pub(super) async fn complete(mut call: Call) -> Result<Reply, Failure> {
         AndClaim::<CompleteRequest>::parse(&call.body_alone()?)?;
     call.server.rate_limits.wait_to_add(&call.caller, complete.then.iter().collect()).await?;
     let work_id = complete.work_id.clone();
-    let hints = complete.then.iter().map(|it| call.hint_of(it)).collect();
+    let hints = complete.then.iter().map(JobHint::of).collect();
     let command = call.complete(complete);
     end(&call, work_id, vec![command], next, hints).await
 }
@@ -127,7 +127,7 @@ pub(super) async fn complete_batch(mut call: Call) -> Result<Reply, Failure> {
     let hints: Vec<Vec<_>> = batch
         .items
         .iter()
-        .map(|item| item.iter().flat_map(|it| &it.then).map(|it| call.hint_of(it)).collect())
+        .map(|item| item.iter().flat_map(|it| &it.then).map(JobHint::of).collect())
         .collect();
     let items = batch.items.into_iter().map(|item| {
         let item = item?;

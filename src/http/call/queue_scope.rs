@@ -8,7 +8,10 @@ use hyper::Method;
 
 use super::{Route, request::Call};
 use crate::{
-    queue::{Command, JobId, Permission, QueueName, QueueRestriction, WorkerId},
+    queue::{
+        Action, Command, JobId, NewJob, Operation, Permission, QueueName, QueueRestriction,
+        WorkerId,
+    },
     wire::{ApiError, Code},
 };
 
@@ -17,6 +20,7 @@ pub(crate) fn allows_restricted_tokens(Route { method, path, .. }: &Route) -> bo
     // The SQS API checks the queues of its calls itself.
     path.starts_with("/sqs/")
         || (method == Method::GET && *path == "/queues/{name}")
+        || (method == Method::PUT && *path == "/schedules/{name}")
         || [
             "/aws-key",
             "/openapi.json",
@@ -88,6 +92,10 @@ impl Call {
     /// Limits commands to the caller's queues. Fails if one of them adds a job to another queue.
     pub(crate) fn within(&self, commands: Vec<Command>) -> Result<Vec<Command>, ApiError> {
         let Some(restriction) = self.reach() else { return Ok(commands) };
+        if let [Command::Operate(Operation { action: Action::SetSchedule(set), .. })] = &*commands {
+            self.schedules_within(&set.job)?;
+            return Ok(commands);
+        }
         if !commands.iter().all(is_about_single_jobs) {
             return Err(all_queues_needed());
         }
@@ -103,6 +111,18 @@ impl Call {
         }
 
         Ok(commands.into_iter().map(|command| restriction.limit(command)).collect())
+    }
+
+    /// Fails if a schedule of this job could affect other queues. The state machine doesn't let it replace one of another queue.
+    fn schedules_within(&self, job: &NewJob) -> Result<(), ApiError> {
+        if !self.sees(Some(&job.queue)) {
+            return Err(foreign_queue(job.queue.as_str()));
+        }
+        if job.group.is_some() {
+            let error = "group: a schedule's group spans all queues, so it requires an access token for all queues. Use `overlap` instead.";
+            return Err(ApiError::new(Code::Forbidden, error).with("field", "group"));
+        }
+        Ok(())
     }
 
     /// Fails if a filter for this queue, or with `None` for all queues, could match jobs that the caller may not see.

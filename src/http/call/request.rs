@@ -17,7 +17,6 @@ use crate::{
         answer::{ContentEncoding, Failure, Reply, SingleOrBatch, accepted, refusal},
         connection::{Activity, ConnectionAddresses},
         convert::{
-            JobHint,
             command::{self, JobToAdd},
             present::{self, OperationResult},
         },
@@ -175,6 +174,10 @@ impl Call {
         index: usize,
         key: Option<&RequestId>,
     ) -> Result<JobToAdd, ApiError> {
+        if let Some(run_at_ms) = job.run_at_ms {
+            job.check_expiry(run_at_ms.saturating_sub(self.server.handle.agreed_wall_ms()))?;
+        }
+
         let id = match (job.work_id.take(), key) {
             (Some(id), _) => id,
             (None, None) => self.fresh_job_id(),
@@ -183,10 +186,6 @@ impl Call {
             })?,
         };
         Ok(JobToAdd::new(id, job))
-    }
-
-    pub(crate) fn hint_of(&self, job: &AddRequest) -> JobHint {
-        JobHint::of(job, || self.server.handle.agreed_wall_ms())
     }
 
     fn fresh_job_id(&self) -> JobId {

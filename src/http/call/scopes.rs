@@ -11,6 +11,8 @@ pub(crate) const ADD: &[Scope] = &[Scope::Work, Scope::Add];
 pub(crate) const CLAIM: &[Scope] = &[Scope::Work, Scope::Claim];
 /// Changes of single jobs. `queue run` also deletes the queue that it made, which must be empty.
 pub(crate) const CHANGE: &[Scope] = &[Scope::Work, Scope::Manage];
+/// Setting a schedule, which only adds jobs.
+pub(crate) const SCHEDULE: &[Scope] = &[Scope::Work, Scope::Add, Scope::Manage];
 pub(crate) const MANAGE: &[Scope] = &[Scope::Admin, Scope::Manage];
 pub(crate) const ADMIN: &[Scope] = &[Scope::Admin];
 pub(crate) const BACKUP: &[Scope] = &[Scope::Admin, Scope::Backup];

@@ -213,9 +213,10 @@ pub fn complete(complete: wire::CompleteRequest, fresh_id: impl Fn() -> JobId) -
     let then: Vec<JobToAdd> = then.collect();
     let modes = modes(&then);
     let (then, conditions) = apart(then);
+    let omitted = complete.result_omitted.as_deref().map(queue::omitted_result);
     let complete = Complete {
         holding: LeaseRef { job: complete.work_id, token: complete.token },
-        result: complete.result.map(json_bytes),
+        result: omitted.or_else(|| complete.result.map(json_bytes)),
         then,
     };
     if let Some(modes) = modes {

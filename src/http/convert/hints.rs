@@ -25,7 +25,7 @@ pub(crate) struct UnmergedOptions {
 }
 
 impl JobHint {
-    pub(crate) fn of(job: &AddRequest, now_ms: impl FnOnce() -> u64) -> Self {
+    pub(crate) fn of(job: &AddRequest) -> Self {
         let options = job.unique.as_ref().map(|_| UnmergedOptions {
             share: job.share.clone(),
             group: job.group.clone(),
@@ -33,7 +33,7 @@ impl JobHint {
             max_attempts: job.max_attempts,
         });
         Self {
-            text: job.hints_at(now_ms),
+            text: job.hint.clone(),
             options: options.filter(|it| *it != UnmergedOptions::default()).map(Box::new),
         }
     }

@@ -2,6 +2,7 @@
 
 mod lost;
 pub(crate) mod path;
+pub(crate) mod results;
 pub(crate) mod views;
 pub(crate) mod why;
 

@@ -128,9 +128,7 @@ async fn apply(
         &step,
         vec![Action::ConfigureQueue(Box::new(configure))],
     )
-    .await?;
-    change.warn();
-    Ok(())
+    .await
 }
 
 pub(super) async fn tag(sqs: &SqsCall, request: RawJsonFields) -> Result<Reply, Failure> {

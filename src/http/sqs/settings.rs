@@ -74,8 +74,8 @@ const SETTABLE: [(&str, AttributeKind, &str); 15] = [
 ];
 const OF_FIFO: [&str; 4] =
     ["FifoQueue", "ContentBasedDeduplication", "DeduplicationScope", "FifoThroughputLimit"];
-/// The attributes that protect messages on AWS, and do nothing here.
-const WITHOUT_EFFECT: [&str; 4] =
+/// The attributes that protect messages on AWS, and would do nothing here. They can only be turned off.
+const UNSUPPORTED: [&str; 4] =
     ["Policy", "RedriveAllowPolicy", "KmsMasterKeyId", "SqsManagedSseEnabled"];
 
 /// A queue as SQS sees it.
@@ -95,6 +95,8 @@ impl QueueAttributes for QueueView {
 
     fn text(&self, name: &str) -> &str {
         let set = self.notes.iter().find(|(key, _)| key.strip_prefix(ATTRIBUTE) == Some(name));
+        // Releases up to 0.7 stored these.
+        let set = set.filter(|_| !UNSUPPORTED.contains(&name));
         let default = || SETTABLE.iter().find(|it| it.0 == name).map_or("", |it| it.2);
         set.map_or_else(default, |note| note.1)
     }
@@ -183,6 +185,9 @@ impl AttributeChange {
                         "The name of a FIFO queue ends with .fifo, and no other name does.",
                     ));
                 }
+                _ if UNSUPPORTED.contains(name) && !is("false") && !is("") => {
+                    return Err(unsupported(name));
+                }
                 // Terraform sends these for all queues.
                 _ if OF_FIFO.contains(name) && !is_fifo(queue) && (is("false") || is("")) => {}
                 _ if OF_FIFO.contains(name) && !is_fifo(queue) => return Err(unknown()),
@@ -219,18 +224,13 @@ impl AttributeChange {
         self.values.insert(name, text);
         Ok(())
     }
+}
 
-    /// Warns the operator about attributes that seem to protect the queue's messages.
-    pub(super) fn warn(&self) {
-        let is_set = |name: &&str| {
-            self.values.get(name).is_some_and(|text| !["", "false"].contains(&text.as_str()))
-        };
-        let attributes: Vec<&str> = WITHOUT_EFFECT.into_iter().filter(is_set).collect();
-        if !attributes.is_empty() {
-            let (queue, attributes) = (&self.configure.set.queue, attributes.join(", "));
-            tracing::warn!(%queue, attributes, "these SQS attributes are stored but do nothing: use access tokens, and encrypt the disks");
-        }
-    }
+fn unsupported(name: &str) -> Failure {
+    let message = format!(
+        "{name} isn't supported, and would protect nothing. Remove it. Restrict access with access tokens, and encrypt the servers' disks."
+    );
+    error("InvalidAttributeValue", message)
 }
 
 /// Returns a value as SQS shows it.

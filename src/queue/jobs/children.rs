@@ -6,7 +6,6 @@ mod queues;
 mod sweeps;
 
 use bytes::Bytes;
-use memchr::memmem;
 
 use crate::{
     AttemptEnd, CHILD_ERROR_BYTES, Change, ChildRow, Job, JobNumber, JobState, Rejection,
@@ -29,17 +28,8 @@ fn was_lost(job: &Job) -> bool {
 
 /// Whether a job's result is a string, and the progress has its worker's note that this attempt returned something else.
 fn is_result_text(job: &Job) -> bool {
-    let has_note = || {
-        let (report, attempt) = (job.report()?, job.attempts.last()?.number);
-        let progress = report.progress.as_ref()?;
-        report.result.as_ref().filter(|result| result.starts_with(b"\""))?;
-        let key = br#""quorate.result""#;
-        // Workers write JSON with and without spaces.
-        let rest = progress[memmem::find(progress, key)? + key.len()..].iter().take(64);
-        let rest: Vec<u8> = rest.copied().filter(|byte| !byte.is_ascii_whitespace()).collect();
-        rest.starts_with(format!(r#":{{"attempt":{attempt},"#).as_bytes()).then_some(())
-    };
-    has_note().is_some()
+    let result = job.report().and_then(|report| report.result.as_ref());
+    result.is_some_and(|result| result.starts_with(b"\"")) && job.has_changed_result()
 }
 
 impl State {

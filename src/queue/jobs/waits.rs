@@ -4,8 +4,8 @@ use std::{borrow::Cow, sync::Arc};
 
 use crate::{
     CallEffect, Change, CommandReply, Delay, Job, JobId, JobNumber, JobState, Rejection, Release,
-    ReleaseWithDetails, SavedRefusal, SavedState, Signal, State, Version, WAIT_TIMEOUT_MS_MAX,
-    Wait, WaitStatus, WorkflowWait,
+    ReleaseWithDetails, SavedRefusal, SavedState, SetId, Signal, State, Version,
+    WAIT_TIMEOUT_MS_MAX, Wait, WaitStatus, WorkflowWait,
     jobs::{cancelled_runs::STOP_POLL_MS, mailbox::signal_key},
     model::{chain, job::AttemptFlags, saved::push},
     state::FoundJobOrTombstone,
@@ -134,21 +134,15 @@ impl State {
             let left_ms = if stopping.is_some() { STOP_POLL_MS } else { deadline.0 - now.0 };
             let delay_ms = wake_in_ms.clamp(1, left_ms);
             let release = Release { holding: holding.clone(), delay_ms };
-            self.release(
-                ReleaseWithDetails { release, reason: None, is_unstarted: false },
-                changes,
-            )?;
+            let release = ReleaseWithDetails { release, reason: None, is_unstarted: false };
+            self.release(release, changes)?;
             self.restart_age(number);
             self.clear_stop(number);
         } else {
             self.rev.0 += 1;
         }
         if let Some(set) = stopping {
-            self.edit_set(set, |set| {
-                if set.counts.unfinished > 0 && !set.is_cancelling() {
-                    set.cancel();
-                }
-            });
+            self.cancel_unfinished_children(set);
         }
         if let Some(set) = set.filter(|_| status != WaitStatus::Waiting) {
             self.read_set(set, status);
@@ -157,6 +151,14 @@ impl State {
             self.note_outcome(number);
         }
         Ok(CommandReply::Waited { once: CallEffect::First, status })
+    }
+
+    fn cancel_unfinished_children(&mut self, set: SetId) {
+        self.edit_set(set, |set| {
+            if set.counts.unfinished > 0 && !set.is_cancelling() {
+                set.cancel();
+            }
+        });
     }
 
     /// `digest` is the same for all spellings of the value.

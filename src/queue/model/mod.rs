@@ -11,6 +11,7 @@ pub(crate) mod ids;
 pub(crate) mod job;
 pub(crate) mod lease;
 pub(crate) mod limits;
+pub(crate) mod omitted_result;
 pub(crate) mod outcome;
 pub(crate) mod path;
 pub(crate) mod payload;

@@ -22,6 +22,8 @@ pub const SCHEDULES_MAX: usize = 10_000;
 /// The tag that names the schedule of a job.
 pub(crate) const TAG: &str = "schedule";
 
+const OTHER_QUEUE: &str = "differs from that of the existing schedule with this name. Choose another name, or delete that schedule first";
+
 /// The times of a schedule.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Recurrence {
@@ -197,6 +199,14 @@ impl State {
             return Err(Rejection::Invalid { index: 0, field: "depends_on".into(), reason });
         }
         check_fields(0, &set.job, Some(&set.conditions))?;
+
+        // Otherwise two applications could silently take a schedule from each other.
+        let is_moved = before.is_some_and(|before| before.job.queue != set.job.queue);
+        if is_moved && self.version >= Version::TENTH {
+            let reason = OTHER_QUEUE.into();
+            return Err(Rejection::Invalid { index: 0, field: "queue".into(), reason });
+        }
+
         let is_new = before.is_none();
         let (last, added, skipped) =
             before.map_or((None, 0, 0), |it| (it.last.clone(), it.added, it.skipped));

@@ -30,8 +30,8 @@ async fn attributes_come_back_as_they_were_set_and_an_empty_text_removes_one() {
     let sqs = SqsServer::with("dead", json!({})).await;
     let set = json!({
         "VisibilityTimeout": "0", "MessageRetentionPeriod": "1209600", "DelaySeconds": "900", "MaximumMessageSize": "1024",
-        "ReceiveMessageWaitTimeSeconds": "20", "RedrivePolicy": redrive("dead", 5), "Policy": "{\"Version\": \"2012-10-17\"}",
-        "KmsMasterKeyId": "alias/key", "KmsDataKeyReusePeriodSeconds": "300", "SqsManagedSseEnabled": "true",
+        "ReceiveMessageWaitTimeSeconds": "20", "RedrivePolicy": redrive("dead", 5),
+        "KmsDataKeyReusePeriodSeconds": "300", "SqsManagedSseEnabled": "false",
     });
     sqs.create("q", set.clone()).await;
     sqs.create("q", set.clone()).await;
@@ -63,7 +63,11 @@ async fn attributes_come_back_as_they_were_set_and_an_empty_text_removes_one() {
         (json!({"VisibilityTimeout": "43201"}), "InvalidAttributeValue"),
         (json!({"RedrivePolicy": redrive("none", 1)}), "InvalidParameterValue"),
         (json!({"RedrivePolicy": redrive("dead", 1)}), "InvalidParameterValue"),
-        (json!({"Policy": "x".repeat(33 << 10)}), "InvalidParameterValue"),
+        (json!({"RedrivePolicy": "x".repeat(33 << 10)}), "InvalidParameterValue"),
+        (json!({"Policy": "{}"}), "InvalidAttributeValue"),
+        (json!({"RedriveAllowPolicy": "{}"}), "InvalidAttributeValue"),
+        (json!({"KmsMasterKeyId": "alias/key"}), "InvalidAttributeValue"),
+        (json!({"SqsManagedSseEnabled": "true"}), "InvalidAttributeValue"),
     ] {
         assert_eq!(
             sqs.refused("SetQueueAttributes", "q", json!({"Attributes": attributes})).await,

@@ -171,7 +171,7 @@ impl Model {
             let takes_place = matches!(sizes.collect::<Vec<_>>()[..], [size] if size <= job.new.payload.bytes.len())
                 && *queue == job.new.queue
                 && self.set_above(job).is_none();
-            if self.version >= 9 && !self.follows_10(Rule::FollowUpsAlwaysFit) && !takes_place {
+            if self.version == 9 && !takes_place {
                 self.raised_room(queue, (1, 0), |limit, page| 2 * limit + page)?;
             }
         }

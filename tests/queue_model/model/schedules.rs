@@ -31,6 +31,13 @@ impl Model {
         if set.job.priority > 100 {
             return Err(invalid(0, "priority", "must be 0 to 100"));
         }
+        let is_moved = self
+            .index_of_schedule(&set.schedule)
+            .is_ok_and(|index| self.schedules[index].job.queue != set.job.queue);
+        if is_moved && self.follows_10(Rule::SchedulesKeepTheirQueue) {
+            let reason = "differs from that of the existing schedule with this name. Choose another name, or delete that schedule first";
+            return Err(invalid(0, "queue", reason));
+        }
         let before =
             self.index_of_schedule(&set.schedule).ok().map(|index| self.schedules.remove(index));
         let is_new = before.is_none();

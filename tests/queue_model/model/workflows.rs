@@ -149,9 +149,13 @@ impl Model {
         views.collect()
     }
 
-    /// A step gets the job's attempts, or 3 if those are unlimited, but no more than `dead_letters_after`.
+    /// A step gets the job's attempts, or the default if those are unlimited, but no more than `dead_letters_after`.
     pub(crate) fn step_attempts(&self, job: &Job) -> u32 {
-        let limit = if self.attempts_of(job) == NO_LIMIT { 3 } else { self.attempts_of(job) };
+        let limit = if self.attempts_of(job) == NO_LIMIT {
+            self.default_attempts()
+        } else {
+            self.attempts_of(job)
+        };
         let cap = self.policy(&job.new.queue).dead_letters_after;
         cap.filter(|_| !self.ignores(Rule::StepAttemptsAreCapped)).unwrap_or(limit).min(limit)
     }

@@ -194,7 +194,7 @@ async fn completions_at_the_same_time_share_a_claim() {
     let end = |id: &str, queues: Vec<_>| {
         let work_id = JobId::parse(id).unwrap();
         let token = queue::Token(1);
-        let request = CompleteRequest { work_id, token, result: None, then: vec![] };
+        let request = CompleteRequest::new(work_id, token);
         client.complete_and_claim(request, ClaimRequest { queues, ..claim(9) })
     };
     let other = vec!["other".parse().unwrap()];

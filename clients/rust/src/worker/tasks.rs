@@ -8,24 +8,30 @@ use std::{
     time::Duration,
 };
 
-use serde::{Serialize, de::DeserializeOwned};
-use serde_json::{
-    Value,
-    value::{RawValue, to_raw_value},
-};
+use serde::{Serialize, Serializer, de::DeserializeOwned, ser::Error as _};
+use serde_json::{Value, value::RawValue};
 
 use super::{Claimed, Failure, Worker, shutdown_signals, workflow::parse_changed};
 use crate::{
     ClientError, Task,
     queue::{QueueName, StepName, WorkType},
-    wire::{CLAIM_NAMES_MAX, Code},
+    wire::{CLAIM_NAMES_MAX, Code, to_json},
 };
 
 /// How long a job that this worker can't start is left to other workers.
 const RELEASE_DELAY: Duration = Duration::from_secs(5);
 
-type Running = Pin<Box<dyn Future<Output = Result<Box<RawValue>, Failure>> + Send>>;
+type Running = Pin<Box<dyn Future<Output = Result<EncodedOutput, Failure>> + Send>>;
 type Handler = Arc<dyn Fn(Claimed) -> Result<Running, Failure> + Send + Sync>;
+
+/// The output of any task. It serializes, or fails to, like the value itself.
+struct EncodedOutput(serde_json::Result<Box<RawValue>>);
+
+impl Serialize for EncodedOutput {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.0.as_ref().map_err(S::Error::custom)?.serialize(serializer)
+    }
+}
 
 /// The tasks of a worker, and their functions.
 #[derive(Clone, Default)]
@@ -65,9 +71,7 @@ impl Tasks {
                 _ => Err(error),
             });
             let doing = function(args.map_err(invalid)?, job);
-            let not_json =
-                |error| Failure::for_good(format!("its result isn't valid JSON: {error}"));
-            Ok(Box::pin(async move { to_raw_value(&doing.await?).map_err(not_json) }))
+            Ok(Box::pin(async move { Ok(EncodedOutput(to_json(&doing.await?))) }))
         };
         let earlier = self.handlers.insert(work_type, Arc::new(handler));
         assert!(earlier.is_none(), "{task:?} already has a function");
@@ -90,7 +94,7 @@ impl Tasks {
         self
     }
 
-    async fn dispatch(self: Arc<Self>, job: Claimed) -> Result<Box<RawValue>, Failure> {
+    async fn dispatch(self: Arc<Self>, job: Claimed) -> Result<EncodedOutput, Failure> {
         let Some(handler) = self.handlers.get(&job.work_type) else {
             tracing::warn!("released the job, because this worker has no task of its type");
             return Err(Failure::release(RELEASE_DELAY));

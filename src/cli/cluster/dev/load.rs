@@ -153,7 +153,7 @@ impl LoadTask {
             return None;
         };
         let (work_id, token) = (work.work_id, work.token);
-        let complete = CompleteRequest { work_id, token, result: None, then: vec![] };
+        let complete = CompleteRequest::new(work_id, token);
         self.ask(|| self.client.complete(&complete)).await.map(|_| ())
     }
 

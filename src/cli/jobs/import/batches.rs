@@ -105,7 +105,11 @@ impl BatchReader {
         if found.job.work_id.is_none() {
             found.job.work_id = Some(self.id_of(&found)?);
         }
-        self.defaults.0.apply(&mut found.job);
+        let line = found.line;
+        self.defaults
+            .0
+            .apply(&mut found.job)
+            .map_err(|reason| ImportError::Bad { line, reason })?;
         found.bytes += self.defaults.1;
         Ok(Some(found))
     }
@@ -209,9 +213,18 @@ mod tests {
         let flags = r#"{"work_type":"t","priority":9,"delay_ms":5,"tags":{"a":"1","b":"1"}}"#;
         let mut job =
             parse(r#"{"payload":1,"priority":2,"run_at_ms":4102444800000,"tags":{"a":"2"}}"#);
-        JobDefaults { job: parse(flags), retry_for: None }.apply(&mut job);
+        JobDefaults { job: parse(flags), retry_for: None }.apply(&mut job).unwrap();
         let filled = r#"{"payload":1,"work_type":"t","priority":2,"run_at_ms":4102444800000,"tags":{"a":"2","b":"1"}}"#;
         assert_eq!(serde_json::to_string(&job).unwrap(), filled);
+    }
+
+    #[test]
+    fn a_job_cannot_contradict_the_named_queue() {
+        let parse = |json: &str| AddRequest::parse(json.as_bytes()).unwrap();
+        let defaults = JobDefaults { job: parse(r#"{"queue":"users"}"#), retry_for: None };
+
+        assert!(defaults.apply(&mut parse(r#"{"queue":"users"}"#)).is_ok());
+        assert!(defaults.apply(&mut parse(r#"{"queue":"eu"}"#)).unwrap_err().contains("is eu"));
     }
 
     #[test]

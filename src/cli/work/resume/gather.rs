@@ -27,6 +27,7 @@ use crate::{
     },
     client::ClientError,
     config::{Format, ProcessEnvironment},
+    node::RemedyCommand,
     queue::{OutcomeKind, QueueName, StepName, WaitStatus},
     wire::{ChildState, ChildrenQuery, ChildrenValue, Code, PAGE_MAX},
     worker::{
@@ -214,12 +215,6 @@ impl GatherArgs {
                     "`{name}` can't print its rows: {why}. If the script doesn't need them, pass --no-result"
                 )));
             }
-            if let Some(row) = rows.iter().find(|row| row.as_text) {
-                print_stderr(&format!(
-                    "warning: child {} of `{}` stored its result as text, because that wasn't JSON\n",
-                    row.index, self.name
-                ));
-            }
             first = first.or_else(|| {
                 let row = rows.iter().find(|row| row.state != ChildState::Completed)?;
                 let error =
@@ -241,11 +236,11 @@ impl GatherArgs {
     }
 
     fn other_items(&self, job: &CurrentJob<'_>) -> Failure {
-        let (id, name) = (&job.id, &self.name);
+        let name = &self.name;
+        let retry = RemedyCommand::on("retry", &job.id).option("--from", name);
         Failure::usage(format!(
             "the jobs of `{name}` differ from those of an earlier run. Restore the earlier script. Or, if all children may run \
-             again, compute them in a step, and then run \
-             `queue retry {id} --from {name}`"
+             again, compute them in a step, and then run {retry}"
         ))
     }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use serde_json::value::{RawValue, to_raw_value};
 
-use super::{json, lost};
+use super::{json, lost, results};
 use crate::{
     node::{JobAndWorkerAges, PollingWorker},
     queue::{
@@ -392,6 +392,7 @@ pub(crate) fn archived(view: JobView) -> Job {
 pub(crate) fn whole(view: JobView, now: WallMs) -> Job {
     let (error, run_max_ms) = (lost::error_of(&view), view.conditions.run_max_ms);
     let error_group = view.error_group().map(ErrorGroupId);
+    let result_omitted = results::omission(view.result.as_ref(), results::is_changed(&view));
     let (holder, lease) = view.lease.map_or((None, None), |lease| {
         (Some(lease.holder), Some((lease.token, lease.lease_expires_in_ms)))
     });
@@ -418,7 +419,8 @@ pub(crate) fn whole(view: JobView, now: WallMs) -> Job {
         run_at_ms: view.run_at.map(|run_at| run_at.0),
         ready_in_ms: view.run_at.map(|run_at| run_at.0.saturating_sub(now.0)),
         ended_at_ms: view.finished_at.map(|ended| ended.0),
-        result: view.result.as_ref().map(json),
+        result: results::value(view.result.as_ref()),
+        result_omitted,
         error,
         error_group,
         progress: view.progress.as_ref().map(json),
@@ -436,7 +438,6 @@ pub(crate) fn whole(view: JobView, now: WallMs) -> Job {
 }
 
 fn left_over(view: TombstoneView) -> Job {
-    let result = view.result.as_ref().map(json);
     Job {
         work_id: view.id,
         state: view.state,
@@ -461,7 +462,8 @@ fn left_over(view: TombstoneView) -> Job {
         run_at_ms: None,
         ready_in_ms: None,
         ended_at_ms: None,
-        result,
+        result: results::value(view.result.as_ref()),
+        result_omitted: results::omission(view.result.as_ref(), false),
         error: None,
         error_group: None,
         progress: None,

@@ -41,7 +41,8 @@ fn assert_all_wait(bench: &mut Fixture) {
 
 #[test]
 fn followers_wait_until_the_worker_reports() {
-    let reports: [fn(&mut Fixture, &Grant) -> Result<CommandReply, Rejection>; 3] =
+    type Report = fn(&mut Fixture, &Grant) -> Result<CommandReply, Rejection>;
+    let reports: [Report; 3] =
         [Fixture::complete, Fixture::release, |bench, grant| bench.fail(grant, Retry::Backoff)];
     for end in [cancel, purge] {
         for report in reports {

@@ -22,7 +22,6 @@ use super::{
 use crate::{
     Claimed, Failure, StepError, Task,
     queue::{CHILDREN_MAX, OutcomeKind, StepName},
-    task::is_truncated,
     wire::{
         AddChildrenRequest, AddRequest, BATCH_ITEMS_MAX, ChildCounts, ChildRow, ChildState,
         ChildrenQuery, ChildrenValue, PAGE_MAX,
@@ -168,14 +167,8 @@ impl Claimed {
         let unreadable = |why: &str| {
             self.misuse(format!("the result of child {} of {name} can't be read: {why}", row.index))
         };
-        if row.omitted || is_truncated(&row.result) {
-            return Err(unreadable(row.omitted_reason.as_deref().unwrap_or("it was too large")));
-        }
-        if row.as_text {
-            tracing::warn!(
-                "child {} of {name} stored its result as text, because that wasn't JSON",
-                row.index
-            );
+        if let Some(reason) = &row.omitted_reason {
+            return Err(self.misuse(format!("the results of {name} can't be read: {reason}")));
         }
         serde_json::from_str(row.result.get()).map_err(|error| unreadable(&error.to_string()))
     }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use serde::{Serialize, de::DeserializeOwned};
-use serde_json::value::{RawValue, to_raw_value};
+use serde_json::value::RawValue;
 use tokio::time::Instant;
 
 use super::{
@@ -21,7 +21,7 @@ use crate::{
     Claimed, Failure, StepError,
     calls::milliseconds,
     queue::{MAX_ATTEMPTS_MAX, OutcomeKind, WAIT_TIMEOUT_MS_MAX},
-    wire::{STEP_ERROR_BYTES_MAX, SavedError},
+    wire::{STEP_ERROR_BYTES_MAX, SavedError, to_json},
 };
 
 /// How long a shutdown holds a step back while others run. They may need its result.
@@ -126,8 +126,7 @@ impl Claimed {
         name: &str,
         value: &T,
     ) -> Result<Box<RawValue>, Failure> {
-        let json =
-            to_raw_value(value).and_then(|it| serde_json::from_str::<T>(it.get()).map(|_| it));
+        let json = to_json(value).and_then(|it| serde_json::from_str::<T>(it.get()).map(|_| it));
         json.map_err(|error| {
             self.misuse(format!("the value of {name} can't be saved as JSON: {error}"))
         })
