@@ -9,6 +9,7 @@ import threading
 import time
 from contextlib import suppress
 from datetime import timedelta
+from decimal import Decimal
 from importlib import import_module
 
 import django
@@ -77,14 +78,37 @@ def test_results_retries_and_signals():
     signals.task_finished.connect(lambda task_result, **_: seen.append(task_result.status), weak=False)
     with running(app.worker()):
         done = finished(asyncio.run(echo.aenqueue((1, 2))))
-        failed, refused = finished(fail.enqueue()), finished(large.enqueue())
+        failed, omitted = finished(fail.enqueue()), finished(large.enqueue())
         assert native.add(1).wait(60).state == "completed"
     assert (done.return_value, done.attempts, done.errors) == ([1, 2], 1, [])
     assert done.started_at <= done.finished_at
     assert [it.exception_class for it in failed.errors] == [KeyError, KeyError]
     assert failed.errors[1].traceback.strip().endswith("KeyError: 'attempt 2 after 1'")
-    assert [it.exception_class for it in refused.errors] == [quorate.Refuse]
-    assert seen == [it.status for it in (done, failed, refused)] == ["SUCCESSFUL", "FAILED", "FAILED"]
+    assert (omitted.errors, omitted.attempts) == ([], 1)
+    assert seen == [it.status for it in (done, failed, omitted)] == ["SUCCESSFUL", "FAILED", "SUCCESSFUL"]
+
+
+@task
+def priced():
+    return {"total": Decimal("1.50")}
+
+
+@pytest.mark.parametrize("is_inline", [False, True])
+def test_an_omitted_return_value_raises(is_inline):
+    announced = []
+
+    def receiver(task_result, **_):
+        announced.append(task_result)
+
+    signals.task_finished.connect(receiver)
+    for function, reason in (large, "the limit is 262144"), (priced, r"result\['total'\] is a Decimal"):
+        with app.inline() if is_inline else running(app.worker()):
+            result = finished(function.enqueue())
+        for reader in (result, announced[-1]):
+            assert reader.status == "SUCCESSFUL"
+            with pytest.raises(quorate.ResultOmitted, match=reason):
+                _ = reader.return_value
+    assert pickle.loads(pickle.dumps(type(result))) is type(result)
 
 
 def test_a_delayed_task_is_read_back_and_cancelled():
@@ -272,7 +296,7 @@ def test_the_decorator_takes_job_options():
             task(**{wrong: 1})(large.func)
 
 
-def test_the_check_names_mistakes(caplog):
+def test_the_check_names_mistakes():
     assert not list(check_settings())
     for options, text in (
         ({"tasks": {"django_cases.larg": {}}}, "Did you mean 'django_cases.large'"),
@@ -283,10 +307,9 @@ def test_the_check_names_mistakes(caplog):
     ):
         with with_options(**options):
             assert text in str(*check_settings())
-    QuorateBackend("default", {"max_attempts": 1})
-    assert "move it into OPTIONS" in caplog.text
-    with pytest.raises(ImproperlyConfigured, match="OPTIONS"):
-        QuorateBackend("default", {"OPTION": {}})
+    for key, advice in {"max_attempts": "move it into OPTIONS", "OPTION": "use OPTIONS", "COLOUR": "has only"}.items():
+        with pytest.raises(ImproperlyConfigured, match=advice):
+            QuorateBackend("default", {key: {}})
 
 
 def test_expiry_counts_from_run_after():

@@ -588,15 +588,6 @@ def test_a_set_with_the_name_of_a_saved_receive_fails_the_job(app, client, echo,
         added.result(20)
 
 
-def test_a_truncated_result_raises_with_its_limit(app, task, working):
-    @task
-    def large():
-        return "x" * 300_000
-
-    with working(), pytest.raises(LookupError, match="256 KiB"):
-        next(app.client.start_batch([large.job()]).results(20))
-
-
 def test_result_in_a_job_warns_once(app, echo, task, caplog):
     @task
     def parent():

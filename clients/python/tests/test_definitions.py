@@ -5,9 +5,12 @@ import dataclasses
 import functools
 import graphlib
 import importlib
+import os
 import runpy
+import subprocess
 import sys
 from pathlib import Path
+from uuid import uuid4
 
 import pytest
 from test_queue import running
@@ -155,7 +158,7 @@ def test_a_function_with_yield_is_refused(function):
         app.task(without_wraps(function)).add()
 
 
-def test_a_worker_names_schedules_that_it_takes_or_leaves(client, caplog):
+def test_a_worker_keeps_the_schedules_of_other_queues_and_names_leftovers(client, caplog):
     def start(**tasks):
         caplog.clear()
         set_schedules(client, {name: {"type": name, **options} for name, options in tasks.items()})
@@ -163,7 +166,11 @@ def test_a_worker_names_schedules_that_it_takes_or_leaves(client, caplog):
         return "".join(it.getMessage() for it in caplog.records if it.module == "_task_schedules")
 
     assert start(tidy={"queue": "shop", "cron": "@yearly"}) == start(tidy={"queue": "shop", "cron": "@monthly"}) == ""
-    assert "the schedule tidy added jobs to the queue shop" in start(tidy={"queue": "blog", "cron": "@yearly"})
+    with pytest.raises(quorate.InvalidArgument, match="the schedule of the task tidy"):
+        start(tidy={"queue": "blog", "cron": "@yearly"})
+    assert client.schedule("tidy").raw["job"]["queue"] == "shop"
+    client.delete_schedule("tidy")
+    assert start(tidy={"queue": "blog", "cron": "@yearly"}) == ""
     assert start(other={"queue": "shop"}) == ""
     for tasks in ({"tidy": {"queue": "blog"}}, {"other": {"queue": "blog"}}):
         assert "`queue schedule delete tidy`" in start(**tasks)
@@ -172,22 +179,75 @@ def test_a_worker_names_schedules_that_it_takes_or_leaves(client, caplog):
     client.delete_schedule("tidy")
 
 
-@pytest.mark.parametrize("scope", ["work", "claim"])
-def test_a_worker_that_may_not_set_schedules_runs(server, client, caplog, scope):
-    app = quorate.App(server.address, access_token=server.new_token(f"cron-{scope}", scope))
+def test_a_worker_sets_schedules_with_the_scope_work(server, client):
+    app = quorate.App(server.address, access_token=server.new_token("cron-work", "work"))
+    app.task(queue="cron-work", type="bill", cron="@yearly")(lambda: None)
+    app.run(burst=True)
+    assert client.schedule("bill").cron == "@yearly"
+    client.delete_schedule("bill")
 
-    @app.task(queue=f"cron-{scope}", cron="@yearly")
-    def report() -> None:
-        for run in app_worker._runs:
-            run.stop()
 
-    job = client.add({}, type="report", queue=f"cron-{scope}")
-    app_worker = app.worker()
-    app.worker = lambda **_: app_worker
-    app.run()
-    assert client.get(job.id).state == "completed"
-    assert "the schedule of report can't be set" in caplog.text
-    assert "the scope `manage`" in caplog.text
+@pytest.mark.parametrize("times", [{"cron": "0  3 1 jan *"}, {"cron": "@yearly", "time_zone": "Asia/Tokyo"}, {"every": 9e6}])
+def test_a_worker_that_may_not_set_a_schedule_needs_an_equal_one(server, client, times):
+    name = f"cron-{uuid4().hex}"
+    options = {"type": name, "queue": name} | times
+
+    def start(scope):
+        with quorate.Client(server.address, access_token=server.new_token(uuid4().hex, scope)) as limited:
+            set_schedules(limited, {name: options})
+
+    def assert_refused(scope):
+        with pytest.raises(quorate.NotPermitted, match=f"the schedule of the task {name}"):
+            start(scope)
+
+    assert_refused("claim,read")
+    other_times = {"every": 8e6} if "every" in times else {"time_zone": "Europe/Berlin"}
+    for change in (other_times, {"type": "other"}):
+        client.set_schedule(name, **options | change)
+        assert_refused("claim,read")
+    client.set_schedule(name, **options)
+    start("claim,read")
+    assert_refused("claim")
+    client.delete_schedule(name)
+
+
+PERIODIC = """
+import os, time, quorate
+from quorate import _task_schedules
+
+app = quorate.App()
+app.task(queue="blog", type="cleanup", cron="@yearly")(lambda: None)
+
+@app.task(queue="blog")
+def slow():
+    open("started", "w").close()
+    time.sleep(2)
+
+def set_after_outage(*arguments, set_now=_task_schedules._set):
+    if os.environ["OUTAGE"] and not os.path.exists("started"):
+        raise quorate.Unreachable("down")
+    set_now(*arguments)
+
+_task_schedules._set, _task_schedules._WAIT_MAX = set_after_outage, 0 if os.environ["OUTAGE"] else 60
+"""
+
+
+@pytest.mark.parametrize("flags", [[], ["--processes", "1"]])
+@pytest.mark.parametrize("outage", ["", "yes"])
+def test_a_worker_whose_schedule_is_rejected_finishes_its_jobs_and_exits(server, client, tmp_path, outage, flags):
+    (tmp_path / "blog.py").write_text(PERIODIC)
+    client.set_schedule("cleanup", queue="shop", cron="@yearly")
+    job = client.add({}, queue="blog", type="slow")
+
+    command = [sys.executable, "-m", "quorate", "worker", "blog:app", *flags]
+    environment = os.environ | {"QUEUE_ADDR": server.address, "OUTAGE": outage}
+    worker = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=90)
+
+    assert worker.returncode == 1
+    assert worker.stderr.splitlines()[-1].startswith("quorate: can't set the schedule of the task cleanup: ")
+    assert client.get(job.id).state == ("completed" if outage else "pending")
+    client.cancel_all(queue="blog")
+    client.delete_schedule("cleanup")
 
 
 def test_no_modules_import_each_other():

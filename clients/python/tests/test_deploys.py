@@ -117,19 +117,6 @@ def test_an_unreadable_outcome_of_children_cannot_be_caught(app, client, queue, 
         added.result(20)
 
 
-def test_a_result_that_was_stored_as_text_fails_its_parent(task, workflow, working):
-    @task
-    def price():
-        return {"total": Decimal("1.50")}
-
-    @workflow
-    def order():
-        return current_job().call("price", price)
-
-    with working(), pytest.raises((quorate.JobEnded, quorate.Refuse), match="stored its result as text"):
-        order.add().result(20)
-
-
 @pytest.mark.parametrize("shape", ["branches", "loop", "children"])
 def test_retry_only_pays_each_item_once(app, client, task, workflow, shape):
     paid, broken = [], {1}

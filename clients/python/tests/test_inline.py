@@ -37,6 +37,8 @@ VALUES = {
 }
 PAIRS = [
     {"delay": 1, "run_at": datetime.now(UTC)},
+    *({"delay": 60, "expires_in": it} for it in (59, 60, 61)),
+    *({"run_at": datetime(year, 1, 1, tzinfo=UTC), "expires_in": 60} for year in (2020, 2090)),
     {"unique": "a", "tags": TAGS},
     {"unique": "b", "tags": {"unique": "c"}},
     {"unique": "d", "tags": {"unique": "d"}},
@@ -95,6 +97,40 @@ def test_a_failing_child_does_not_retry_its_parent(app):
             parent.add()
         assert [app.client.get(it.id).state for it in jobs] == ["completed", "failed"]
     assert calls == ["child", "child", "parent"]
+
+
+@pytest.mark.parametrize("way", ["result", "own error", "step"])
+def test_nested_failures_do_not_multiply_attempts(app, way):
+    levels = []
+
+    def descend(level):
+        levels.append(level)
+        if level:
+            below = nested.add(level - 1)
+            if way != "own error":
+                below.result()
+        raise ConnectionError
+
+    @app.task(workflow=way == "step")
+    def nested(level):
+        return quorate.current_job().step("descend", descend, level) if way == "step" else descend(level)
+
+    with app.inline(), pytest.raises(quorate.StepFailed if way == "step" else ConnectionError):
+        nested.add(2)
+    assert levels == [2, 1] + [0] * 25
+
+
+def test_a_failed_job_leaves_its_sibling_all_attempts(app):
+    @app.task
+    def flaky(failures):
+        if quorate.current_job().attempt <= failures:
+            raise ConnectionError
+
+    parent = app.task(type="parent")(lambda: [flaky.add(it).id for it in (25, 24)])
+    with app.inline() as jobs:
+        with pytest.raises(ConnectionError):
+            parent.add()
+        assert [app.client.get(it.id).state for it in jobs] == ["completed", "failed", "completed"]
 
 
 def test_endless_chains_end_with_an_error(app):

@@ -38,6 +38,15 @@ def send(to): ...
         (lambda: app.client.cancel_all(task="a"), "use `type`"),
         (lambda: app.on_failure(lambda error: error), "`(job, error)`"),
         (lambda: app.worker(liveness_file="missing/alive"), "existing, writable folder"),
+        (lambda: send.options(start_delay=3600), "unknown option 'start_delay' for a job"),
+        (lambda: send.options(ignore_result=True), "remove it: the servers store results"),
+        (lambda: send.options(time_zone="UTC"), "belongs in `@app.task(…)`"),
+        (lambda: send.options(delay=60, expires_in=60).add(1), "`expires_in` ends before the job is due"),
+        (lambda: app.client.add(dealy=None), "use `delay`"),
+        (lambda: app.client.set_schedule("a", tz=None), "use `time_zone`"),
+        (lambda: app.worker(types=["a"]), "takes it from the app"),
+        (lambda: app.worker(max=2), "use `concurrency`"),
+        (lambda: app.client.claim(wait_ms=2), "use `wait`"),
         (lambda: send.delay(1), "use `task.add(…)`"),
         (lambda: send.add(1).get(), "use `job.result("),
         (lambda: app.send_task("send"), "use `app.client.add("),
@@ -63,15 +72,6 @@ def test_a_mistake_names_its_fix(mistake, advice):
         mistake()
 
 
-def test_other_ignored_options_warn_once(caplog):
-    with app.inline() as added:
-        for _ in range(2):
-            send.options(description="a", ignore_result=True, time_zone="UTC").add(1)
-            app.worker(types=["a"])
-    assert len(added) == 2
-    assert [it.args[0] for it in caplog.records] == ["description", "ignore_result", "time_zone", "types"]
-
-
 def test_retry_for_sets_attempts_and_backoff():
     with app.inline() as added:
         (hourly := send.options(retry_for=3600)).add(1)
@@ -85,12 +85,12 @@ def test_an_app_has_a_timeout():
     assert quorate.App("127.0.0.1:1", timeout=timedelta(seconds=2)).async_client._servers.timeout == 2
 
 
-def test_the_hint_about_expiry_is_logged_once(client, caplog):
+def test_a_hint_of_the_server_is_logged_once(client, caplog):
     client.add(queue="new"), client.add(delay=60, expires_in=90)
     for name in "ab":
-        client.add(id=name, delay=60, expires_in=30)
+        client.add(id=name, delay=1_800_000_001)
     [message] = caplog.messages
-    assert message.startswith("enqueued job a: The job expires before it is due")
+    assert message.startswith("enqueued job a: `delay` is a duration")
     assert "_ms" not in message
 
 

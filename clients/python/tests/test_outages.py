@@ -330,7 +330,7 @@ def test_heartbeats_wait_neither_for_the_event_pipe_nor_for_the_gossip(scripted,
     (running := threading.Thread(target=heartbeater.run, daemon=True)).start()
     with reader:
         try:
-            for command in ({"hold": [["a", 1, 60, _heartbeat.monotonic()]]}, {"echo": 1}, {"progress": [1, "later"]}):
+            for command in ({"hold": [["a", 1, 60, _heartbeat.monotonic()]]}, {"flush": True}, {"progress": [1, "later"]}):
                 heartbeater.submit(command)
             until(lambda: has_got(server, "/work/heartbeat", b"later") and has_got(server, "/work/heartbeat", b"wait_ms"))
         finally:

@@ -87,7 +87,7 @@ def test_what_a_function_raises_decides(server):
         refused = work.add("refuse").wait(20)
         assert (refused.state, refused.error, refused.attempt) == ("failed", "no such address", 1)
         done = work.add("no JSON").wait(20)
-        assert (done.state, done.result[:14]) == ("completed", "<object object")
+        assert (done.state, done.result, "isn't JSON" in done.result_omitted) == ("completed", None, True)
 
 
 # Situation: a function holds the interpreter for longer than its lease lasts. Claim: it keeps the job.

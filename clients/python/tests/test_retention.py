@@ -50,7 +50,7 @@ def argument(is_listed, **found):
 
     listed = [OmittedDependency("a", "completed")] * is_listed
     job = SimpleNamespace(id="b", dependencies=listed, _client=SimpleNamespace(get=get))
-    return asyncio.run(dependencies(job, {None: "a"}))[None].result
+    return asyncio.run(dependencies(job, {None: "a"}, with_types=False))[None].result
 
 
 def test_an_argument_is_read_from_an_archived_or_evicted_job():

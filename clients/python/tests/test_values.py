@@ -1,6 +1,5 @@
 """A value arrives equal to what was given, or the call refuses it. A signature means what it means to Python."""
 
-import asyncio
 import json
 import sys
 from collections import Counter, OrderedDict
@@ -10,7 +9,6 @@ from dataclasses import dataclass, field
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum, IntEnum
-from threading import Event
 from types import ModuleType
 from typing import Annotated, Any
 from uuid import UUID
@@ -21,7 +19,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from pydantic import BaseModel, Field, SecretBytes, SecretStr
-from test_queue import nested, running
+from test_queue import running
 
 import quorate
 
@@ -182,8 +180,8 @@ def test_any_result_completes_its_job_and_arrives_equal_or_not_at_all(value):
         assert first.wait().state == "completed"
         try:
             take.add(first)
-        except quorate.Refuse as refusal:
-            assert str(refusal).startswith(f"take, argument `it`: the result of job {first.id}")
+        except quorate.ResultOmitted as error:
+            assert str(error).startswith(f"the result of job {first.id} is omitted")
     assert listed(arrived) in ([], [listed(value)])
 
 
@@ -267,7 +265,7 @@ def test_values_beside_jobs_are_checked_and_converted():
         (Cat, Cat(name="a"), Dog, [Dog(name="a")]),
         (list[date], [date(2026, 1, 2)], list[str], [["2026-01-02"]]),
         (Cat, None, Cat | None, [None]),
-        (Cat, {"name": "a"}, dict, [{"name": "a"}]),
+        (Cat, {"name": "a"}, dict, []),
         (Cat, Cat(name="a"), Any, []),
         (Dog, Dog(name="a"), Cat | Dog, []),
         (Tiger, Tiger(name="a", stripes=1), Cat, []),
@@ -286,82 +284,49 @@ def test_a_result_is_converted_only_if_the_parameter_asks_for_it(returns, value,
     def take(it: takes) -> None:
         arrived.append(it)
 
-    with app.inline(), suppress(quorate.Refuse):
+    with app.inline(), suppress(quorate.Refuse, quorate.ResultOmitted):
         take.add(give.add())
     assert arrived == arrives
 
 
-RESULTS = {
-    "large": "x" * 300_000,
-    "quotes": '"' * 300_000,
-    "deep": nested(200),
-    "set": {1},
-    "nan": float("nan"),
-    "keys": {1: 2},
-    "secret": SecretStr("blue-kettle"),
-}
-
-
-@pytest.mark.parametrize("is_async", [False, True])
-def test_a_changed_result_fails_only_the_next_job(server, is_async):
+def test_a_failed_dependency_arrives_as_none(server):
     app = quorate.App(server.address)
-    task = app.task(queue=f"changed-{is_async}", max_attempts=1)
-
-    def give(name: str):
-        quorate.current_job().progress({"done": 1})
-        return RESULTS[name]
-
-    async def give_async(name: str):
-        return await asyncio.sleep(0, give(name))
+    task = app.task(queue="gaps", max_attempts=1)
 
     @task
-    def login() -> Login:
-        return Login(password="blue-kettle")
-
-    @task
-    async def take(it) -> None: ...
-
-    @task
-    def count(it: dict[int, int]) -> int:
-        return it[1]
+    def broken() -> date:
+        raise KeyError
 
     @task
     def anyway(one: str, several: list[date]) -> list:
         return [one, *map(str, several)]
 
-    first = task(give_async if is_async else give)
-    with running(app.worker(concurrency=4)):
-        given = {name: first.add(name) for name in RESULTS} | {"model": login.add()}
-        taken = {name: take.add(job) for name, job in given.items()}
-        for name, job in given.items():
-            assert job.wait(60).state == "completed"
-            assert taken[name].wait(60).error.startswith(f"take, argument `it`: the result of job {job.id}")
-        # The parameter's type restores these keys, and callers get the result as the servers keep it.
-        assert (count.add(given["keys"]).result(60), given["keys"].result()) == (2, {"1": 2})
-        assert given["keys"].wait().progress["done"] == 1
-        failed = taken["set"]
+    with running(app.worker()):
+        failed = broken.add()
         job = anyway.options(on_dependency_failure="run").add(failed, [date(2026, 1, 2), failed])
         assert job.result(60) == [None, "2026-01-02", "None"]
 
 
-@pytest.mark.parametrize("is_inline", [False, True])
-def test_no_way_of_ending_hides_a_changed_result(server, is_inline):
-    app = quorate.App(server.address)
-    take = app.task(queue="endings", type="take")(lambda it: it)
+def with_a_converted_result(app):
+    """Give an app a task whose result isn't its JSON, so that its workers read the type of each dependency."""
 
-    @app.task(queue="endings")
-    def give(how: str):
-        quorate.current_job().progress("half")
-        if how == "complete":
-            quorate.current_job().complete({1: 2})
-        return {"return": {1: 2}, "large": RESULTS["large"]}.get(how)
+    @app.task(queue="converted")
+    def today() -> date:
+        return date(2026, 1, 2)
 
-    with app.inline() if is_inline else running(app.worker()):
-        for how in ("return", "complete", "large"):
-            given = give.add(how)
-            assert given.wait(60).state == "completed"
-            with pytest.raises((quorate.Refuse, quorate.JobEnded), match=f"the result of job {given.id}"):
-                take.add(given).result(60)
+    return today
+
+
+def test_a_worker_reads_dependencies_only_if_a_task_converts_its_result(server, monkeypatch):
+    app, asked, get = quorate.App(server.address), [], quorate.AsyncClient.get
+    monkeypatch.setattr(quorate.AsyncClient, "get", lambda client, job: asked.append(job) or get(client, job))
+    echo = app.task(queue="converted", type="echo")(lambda it: it)
+    with running(app.worker()):
+        assert (echo.add(echo.add(7)).result(60), asked) == (7, [])
+
+    today = with_a_converted_result(app)
+    with running(app.worker()), pytest.raises(quorate.JobEnded, match="is a date that would arrive as the str"):
+        echo.add(today.add()).result(60)
 
 
 def test_a_job_waits_for_its_arguments_through_an_outage(server, monkeypatch):
@@ -376,6 +341,7 @@ def test_a_job_waits_for_its_arguments_through_an_outage(server, monkeypatch):
     monkeypatch.setattr(quorate.AsyncClient, "get", get_at_last)
     monkeypatch.setattr(quorate._dependencies, "_RETRY_DELAY", 0)
     echo = app.task(queue="outage", type="echo", max_attempts=1)(lambda it: it)
+    with_a_converted_result(app)
     with running(app.worker()):
         assert (echo.add(echo.add(7)).result(60), errors) == (7, [])
 
@@ -385,46 +351,10 @@ def test_a_worker_that_may_not_read_jobs_asks_once(server, monkeypatch):
     asked, get = [], quorate.AsyncClient.get
     monkeypatch.setattr(quorate.AsyncClient, "get", lambda client, job: asked.append(job) or get(client, job))
     one, total = app.task(queue="unread", type="one")(lambda: 1), app.task(queue="unread", type="total")(lambda of: sum(of))
+    with_a_converted_result(app)
     with running(app.worker()), quorate.Client(server.address) as reader:
         assert reader.wait(total.add([one.add() for _ in range(3)]).id, 60).result == 3
     assert len(asked) == 1
-
-
-# Situation: the heartbeat with a job's own progress is slow. Claim: it can't overwrite the note on the result.
-def test_the_note_on_a_result_comes_after_earlier_progress(server, monkeypatch):
-    app, is_sending, has_noted, has_sent = quorate.App(server.address), Event(), Event(), Event()
-    call = quorate._heartbeat_connection.HeartbeatConnection.call
-
-    def slow_call(line, path, body=None, waits=0):
-        sent = body() if callable(body) and not waits else {}
-        progress = (sent.get("items") or [{}])[0].get("progress")
-        if progress is None:
-            return call(line, path, body, waits)
-        if progress != "early":
-            return None  # The job may end before the next heartbeat.
-        is_sending.set()
-        has_noted.wait(0.3)  # A note that doesn't wait for this call comes sooner.
-        answer = call(line, path, sent)
-        has_sent.set()
-        return answer
-
-    monkeypatch.setattr(quorate._leases, "_program", lambda: None)
-    monkeypatch.setattr(quorate._heartbeat_connection.HeartbeatConnection, "call", slow_call)
-
-    @app.around
-    def end_late(_):
-        yield
-        has_noted.set()
-        has_sent.wait(30)
-
-    @app.task(queue="overtaken")
-    def give():
-        quorate.current_job().progress("early")
-        is_sending.wait(30)
-        return {1: 2}
-
-    with running(app.worker()):
-        assert "quorate.result" in give.add().wait(60).progress
 
 
 def test_an_annotation_that_only_type_checkers_know_takes_json(monkeypatch):

@@ -43,12 +43,14 @@ RAISES = {
     "group": (fail_in_group, "KeyError: 'customer'\n"),
     "colours": (lambda: int("\x1b[31mred\x1b[0m \udce9"), "ValueError: invalid literal for int()"),
 }
+#: What a function may return, and how the reason for its omission begins.
 RETURNS = {
-    "nan": (lambda: {"loss": float("nan"), "model": "run-7.pt"}, '{"loss": NaN, "model": "run-7.pt"}'),
-    "set": (lambda: {1}, "{1}"),
-    "name": (lambda: "caf\udce9.txt", "caf\\udce9.txt"),
-    "large": (lambda: "x" * (300 << 10), None),
-    "none": (lambda: None, None),
+    "nan": (lambda: {"loss": float("nan"), "model": "run-7.pt"}, "result['loss'] is NaN or infinite"),
+    "set": (lambda: {1}, "result is a set, which isn't JSON. Return only JSON"),
+    "keys": (lambda: [{1: 2}], "result[0] has a key of the type int"),
+    "name": (lambda: "caf\udce9.txt", "result is a string that isn't valid Unicode"),
+    "large": (lambda: "x" * (300 << 10), "it has 307202 bytes, and the limit is 262144"),
+    "none": (lambda: None, ""),
 }
 
 
@@ -85,11 +87,9 @@ def test_whatever_a_function_does_the_job_ends(server, client, function, request
         assert "Caused by" not in ended[name].error or name == "iteration"
         assert (ended[name].state, ended[name].error[: len(wanted)]) == ("failed", wanted)
     assert "\x1b" not in ended["colours"].error
-    for name, (_, result) in RETURNS.items():
-        assert ended[name].state == "completed"
-        assert name == "large" or ended[name].result == result
-    assert ended["large"].result.startswith('"xxx')
-    assert "too large" in ended["large"].result
+    for name, (_, reason) in RETURNS.items():
+        assert (ended[name].state, ended[name].result) == ("completed", None)
+        assert ended[name].result_omitted.startswith(reason) if reason else ended[name].result_omitted is None
 
 
 def test_a_generator_is_no_function_for_jobs():

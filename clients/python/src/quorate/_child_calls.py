@@ -17,7 +17,7 @@ from ._path import is_changed
 from ._replay import Call, has_ended
 from ._values import ValueCodec
 from ._workflow import Workflow
-from .errors import IdConflict, Refuse, WaitTimedOut
+from .errors import IdConflict, WaitTimedOut
 
 
 async def gather(
@@ -73,7 +73,7 @@ async def call(workflow: Workflow, name: str, item: ChildItems) -> Any:
 class _ResultGuard:
     """Loads a child's result. An error isn't saved, so the function must not catch it."""
 
-    def __init__(self, workflow: Workflow, name: str, row: Mapping[str, Any], codec: ValueCodec | None) -> None:
+    def __init__(self, workflow: Workflow, name: str, row: Mapping[str, Any], codec: ValueCodec) -> None:
         self.workflow, self.name, self.row, self.codec = workflow, name, row, codec
 
     def __reduce__(self) -> tuple[Any, ...]:
@@ -84,13 +84,9 @@ class _ResultGuard:
         """Return the result as the type that the child's task declares."""
         child = f"child {self.row['index']} of {self.name!r}"
         try:
-            result = value if self.codec is None else self.codec.load(value)
+            return self.codec.load(value)
         except (TypeError, ValueError) as error:
             self.workflow._abort(TypeError(f"the result of {child} doesn't match its task's return annotation: {error}"))
-        if self.row.get("as_text"):
-            text = f"{child} stored its result as text, because that wasn't JSON: return JSON, or annotate the task's result"
-            self.workflow._abort(Refuse(text))
-        return result
 
 
 async def _send_page(workflow: Workflow, name: str, items: ChildItems, offset: int, is_empty: bool) -> int | None:

@@ -7,7 +7,6 @@ from contextlib import suppress
 from typing import Any, Generic, NoReturn, TypeVar, get_args
 
 from ._io import run
-from ._results import is_cut
 from ._values import ValueCodec
 from .children import ChildState, Counts, Outcome, _Loader
 from .errors import ChildFailed
@@ -26,7 +25,7 @@ class AsyncChildren(Generic[R]):
     #: In a workflow: ends the run, if the outcomes don't belong to the caller's items.
     _mismatch: Callable[[], NoReturn] | None = None
     #: In a workflow: wraps the codec of a row.
-    _guard: Callable[[Mapping[str, Any], ValueCodec | None], _Loader] | None = None
+    _guard: Callable[[Mapping[str, Any], ValueCodec], _Loader] | None = None
 
     def __init__(
         self,
@@ -55,7 +54,7 @@ class AsyncChildren(Generic[R]):
     async def results(self) -> AsyncIterator[R]:
         """Yield the results in the order of the items. Raises `ChildFailed` first if any child was unsuccessful.
 
-        Raises `LookupError` for a result that is omitted, or that the access token may not read.
+        Raises `ResultOmitted` for an omitted result, and `LookupError` for a result that the access token may not read.
         """
         counts, index = await self.counts(), 0
         if not self._mismatch:
@@ -85,14 +84,11 @@ class AsyncChildren(Generic[R]):
             page = await self._read(f"{query}&after={page['next']}")
 
     def _outcome(self, row: Mapping[str, Any]) -> Outcome[R]:
-        index, result, reason = row["index"], row.get("result"), None
-        if row.get("omitted"):
-            reason = row["omitted_reason"]
-        elif is_cut(result):
-            reason = f"the result of child {index} exceeded 256 KiB, so its worker truncated it"
+        index = row["index"]
         codec = self._codecs[index] if row["state"] == "completed" and index < len(self._codecs) else None
-        loader = self._guard(row, codec) if self._guard and (codec or row.get("as_text")) else codec
-        return Outcome(index, row.get("work_id"), row["state"], row.get("error"), reason, result, loader)
+        loader = self._guard(row, codec) if self._guard and codec else codec
+        reason = row.get("omitted_reason")
+        return Outcome(index, row.get("work_id"), row["state"], row.get("error"), reason, row.get("result"), loader)
 
 
 class Children(Generic[R]):
@@ -112,7 +108,7 @@ class Children(Generic[R]):
     def results(self) -> Iterator[R]:
         """Yield the results in the order of the items. Raises `ChildFailed` first if any child was unsuccessful.
 
-        Raises `LookupError` for a result that is omitted, or that the access token may not read.
+        Raises `ResultOmitted` for an omitted result, and `LookupError` for a result that the access token may not read.
         """
         return blocking(self._children.results())
 

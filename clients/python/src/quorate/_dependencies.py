@@ -7,9 +7,9 @@ from contextlib import suppress
 from math import inf
 from typing import Any
 
-from ._equality import difference, outline
+from ._base_errors import result_omitted
+from ._equality import difference
 from ._handles import AsyncClaimed
-from ._results import note_of
 from ._values import ValueCodec
 from .errors import ApiError, NotPermitted, OutcomeUnknown, QuorateError, Refuse, Unreachable
 from .jobs import REMOVAL, Job, has_lost_result, has_succeeded
@@ -60,8 +60,11 @@ def send_around(values: ValueCodec, argument: Any) -> Any:
         return values.with_gaps.send(tuple(argument))
 
 
-async def dependencies(job: AsyncClaimed, named: Mapping[ArgumentKey, str]) -> dict[ArgumentKey, Job]:
-    """Return the jobs that an argument names, without those that only look like dependencies."""
+async def dependencies(job: AsyncClaimed, named: Mapping[ArgumentKey, str], *, with_types: bool) -> dict[ArgumentKey, Job]:
+    """Return the jobs that an argument names, without those that only look like dependencies. Raises `LookupError`.
+
+    A claim lacks their types, so `with_types` costs a request for each job.
+    """
     claimed = {it.id: it for it in job.dependencies}
     needs, added_at = set(claimed), inf
     # The claim doesn't have a dependency if this job was put back long after its end.
@@ -69,27 +72,31 @@ async def dependencies(job: AsyncClaimed, named: Mapping[ArgumentKey, str]) -> d
         needs.update(this.raw.get("depends_on", ()))
         added_at = this.raw.get("added_at_ms", inf)
     others: dict[ArgumentKey, Job] = {}
-    may_read = True
     for position, name in named.items():
         if name not in needs:
             continue
         known = claimed.get(name)
+        if known is not None and known.omitted_reason is not None:
+            raise result_omitted(name, known.omitted_reason)
+
         other = None if known is None or known.omitted else Job(name, known.state, result=known.result)
-        # Only the job itself says whether its result is whole. A worker may lack the right to read it.
-        if other is None or (other.state == "completed" and may_read):
+        if other is None or (with_types and other.result is not None):
             try:
                 found = await _read(job, name)
             except NotPermitted as refusal:
                 if other is None:
                     limit = "a claim has at most 1 MiB of results, and this worker can't read the others"
                     raise LookupError(f"the result of job {name} is omitted: {limit}: {refusal}") from None
-                found, may_read = None, False
+                found, with_types = None, False
             # Its id may belong to another job by now.
             is_same = found and (found.state == known.state if known else found.raw.get("added_at_ms", 0) <= added_at)
             if found and is_same and not has_lost_result(found):
                 other = found
+
         if other is None:
             raise LookupError(f"the result of job {name} is gone: {REMOVAL}")
+        if other.result_omitted is not None:
+            raise result_omitted(name, other.result_omitted)
         others[position] = other
     return others
 
@@ -100,11 +107,17 @@ async def read_omitted(job: AsyncClaimed, *, waits: bool = True) -> None:
     With `waits`, an outage is waited out for as long as the job is held.
     """
     for known in job._raw.get("dependencies", ()):
-        if known.get("omitted"):
+        if known.get("omitted") and not known.get("omitted_reason"):
             with suppress(QuorateError):
                 found = await (_read(job, known["work_id"]) if waits else job._client.get(known["work_id"]))
                 if found and found.state == known["state"] and not has_lost_result(found):
-                    known |= {"omitted": False, "result": found.result}
+                    known |= as_dependency(found)
+
+
+def as_dependency(job: Job) -> dict[str, Any]:
+    """Return a job as a claim lists it among the dependencies."""
+    omission = {"omitted": job.result_omitted is not None, "omitted_reason": job.result_omitted}
+    return {"work_id": job.id, "state": job.state, "result": job.result} | omission
 
 
 async def _read(job: AsyncClaimed, name: str) -> Job | None:
@@ -130,11 +143,7 @@ def load(
     whole = {position: it for position, it in others.items() if has_succeeded(it)}
     if None in others and not whole:
         return None
-    notes = {position: note for position, it in whole.items() if (note := note_of(it)) is not None}
     results = {position: it.result if position in whole else None for position, it in others.items()}
-    for position, note in notes.items():
-        if not note.get("outline"):
-            raise _changed(whole[position], note.get("change"))
     values = values if len(whole) == len(others) else values.with_gaps
     argument = values.load(filled(sent, results))
     changed: dict[ArgumentKey, tuple[Any, str]] = {}
@@ -142,11 +151,7 @@ def load(
         if position is not None and not isinstance(argument, list | tuple | dict):
             continue  # A set has no positions.
         arrived, returned = argument if position is None else argument[position], result_type(other.type)
-        if position in notes:
-            # The parameter's type may restore what the result has lost, such as the numbers that were its keys.
-            if outline(arrived) != notes[position]["outline"]:
-                raise _changed(other, notes[position].get("change"))
-        elif returned is not None and returned.converts:
+        if returned is not None and returned.converts:
             with suppress(ValueError):  # The function has returned something else than its annotation says.
                 if message := difference(original := returned.load(other.result), arrived):
                     changed[position] = original, message
@@ -154,9 +159,5 @@ def load(
     originals = {position: original for position, (original, _) in changed.items()}
     if changed and (bytes in map(type, originals.values()) or values.takes(filled(argument, originals))):
         position, (_, message) = changed.popitem()
-        raise _changed(whole[position], f" {message}: give the parameter the type of the result")
+        raise Refuse(f"the result of job {whole[position].id} {message}: give the parameter the type of the result")
     return argument
-
-
-def _changed(job: Job, change: object) -> Refuse:
-    return Refuse(f"the result of job {job.id}{change}")

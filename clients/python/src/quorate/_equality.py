@@ -3,20 +3,34 @@
 from __future__ import annotations
 
 import dataclasses
-import hashlib
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from datetime import datetime
-from typing import Any
+from typing import Any, NamedTuple
 
-from ._failures import as_text
 
-#: The modules whose values are equal if their types and their texts are.
-_SIMPLE = ("builtins", "datetime", "decimal", "pathlib", "pathlib._local", "uuid")
+class Difference(NamedTuple):
+    """The first part in which two values differ."""
+
+    path: str
+    given: Any
+    arrived: Any
+    #: The keys that only `given` has.
+    missing: list[Any]
 
 
 def difference(given: Any, arrived: Any, path: str = "") -> str | None:
-    """Say where two values differ, and how; `None` if they are equal. Tuples and lists with equal items are equal."""
+    """Say where two values differ, and how; `None` if they are equal."""
+    if (found := first_difference(given, arrived, path)) is None:
+        return None
+    if found.missing:
+        return f"{found.path} would arrive without the key {found.missing[0]!r:.100}".lstrip()
+    kinds = [type(it).__name__ for it in (found.given, found.arrived)]
+    return f"{found.path} is a {kinds[0]} that would arrive as the {kinds[1]} {found.arrived!r:.100}".lstrip()
+
+
+def first_difference(given: Any, arrived: Any, path: str) -> Difference | None:
+    """Return where two values differ; `None` if they are equal. Tuples and lists with equal items are equal."""
     with suppress(Exception):  # Comparing arrays raises.
         if given == arrived:
             return None
@@ -29,13 +43,11 @@ def difference(given: Any, arrived: Any, path: str = "") -> str | None:
     is_alike = type(given) is type(arrived) or any(
         isinstance(given, kind) and isinstance(arrived, kind) for kind in (list | tuple, Mapping)
     )
-    if parts is not None and others is not None and is_alike:
-        if parts.keys() == others.keys():
-            return next(filter(None, (difference(it, others[key], f"{path}[{key!r}]") for key, it in parts.items())), None)
-        if missing := [key for key in parts if key not in others]:
-            return f"{path} would arrive without the key {missing[0]!r:.100}".lstrip()
-    kinds = [type(it).__name__ for it in (given, arrived)]
-    return f"{path} is a {kinds[0]} that would arrive as the {kinds[1]} {arrived!r:.100}".lstrip()
+    if parts is None or others is None or not is_alike:
+        return Difference(path, given, arrived, [])
+    if parts.keys() != others.keys():
+        return Difference(path, given, arrived, [key for key in parts if key not in others])
+    return next(filter(None, (first_difference(it, others[key], f"{path}[{key!r}]") for key, it in parts.items())), None)
 
 
 def _parts(value: Any) -> Mapping[Any, Any] | None:
@@ -51,23 +63,3 @@ def _parts(value: Any) -> Mapping[Any, Any] | None:
     # Without `__eq__`, an object equals only itself.
     has_eq = any("__eq__" in vars(kind) for kind in type(value).__mro__[:-1])
     return None if has_eq else getattr(value, "__dict__", None) or None
-
-
-def outline(value: Any) -> str:
-    """Return a digest of the types within a value, if values with the same types and JSON are equal; else nothing."""
-
-    def types(it: Any) -> Any:
-        if isinstance(it, dict):
-            return {"keys": types(list(it)), "values": types(list(it.values()))}
-        if isinstance(it, list | tuple):
-            return [*map(types, it)]
-        if type(it).__module__ not in _SIMPLE or isinstance(it, bytes | bytearray | set | frozenset):
-            raise TypeError
-        if as_text(str(it)) != str(it):
-            raise ValueError
-        return type(it).__name__
-
-    try:
-        return hashlib.sha256(repr(types(value)).encode()).hexdigest()[:16]
-    except (TypeError, ValueError, RecursionError):
-        return ""

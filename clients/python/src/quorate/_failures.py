@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from ._context import running_job
-from .errors import Refuse, Retry, StepFailed
+from .errors import Refuse, ResultOmitted, Retry, StepFailed
 
 #: How much of an error is reported, characters.
 _ERROR_MAX = 8000
@@ -41,7 +41,9 @@ def async_step_advice(name: str) -> str:
 
 def is_refusal(error: BaseException) -> bool:
     """Return whether an exception rules out another attempt."""
-    return isinstance(error, Refuse) or any(isinstance(it, StepFailed) for it in _members(error))
+    return isinstance(error, Refuse | ResultOmitted) or any(
+        isinstance(it, StepFailed | ResultOmitted) for it in _members(error)
+    )
 
 
 def step_error(error: BaseException, masked: Callable[[str], str]) -> dict[str, Any]:

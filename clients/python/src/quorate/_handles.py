@@ -8,7 +8,7 @@ import time
 from asyncio import AbstractEventLoop
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import contextmanager, nullcontext
 from contextvars import Context
 from datetime import datetime
 from functools import cached_property, lru_cache, partial
@@ -17,6 +17,7 @@ from types import TracebackType
 from typing import Any, NoReturn, ParamSpec, Protocol, Self, TypeVar, overload
 
 from . import _child_calls
+from ._base_errors import result_omitted
 from ._checkpoints import Checkpoints
 from ._child_items import ChildItems
 from ._child_outcomes import AsyncChildren
@@ -32,16 +33,17 @@ from ._json import encoded
 from ._leases import Leases
 from ._logs import log, log_failure, log_for
 from ._options import checks_options, points_to, warn_ignored
-from ._results import with_note
+from ._results import StoredResult, rejected, stored, unstorable
 from ._saved_values import dumped, loaded, loaded_message
 from ._servers import Settings
 from ._step_options import AsyncStepOptions
 from ._steps import check_name, is_suspension
 from ._threads import SerialThread
 from ._tracing import Tracer
+from ._values import ValueCodec
 from ._workflow import Workflow
 from .children import DescribesJobs, JobDescription
-from .errors import JobEnded, QuorateError, Refuse, Retry, StaleToken, WaitTimedOut
+from .errors import ApiError, JobEnded, QuorateError, Refuse, Retry, StaleToken, WaitTimedOut
 from .jobs import (
     REMOVAL,
     Dependency,
@@ -64,8 +66,8 @@ T = TypeVar("T")
 _TOPICS_MAX = 16
 #: The most bytes of a progress.
 _PROGRESS_MAX = 256 << 10
-#: How long a job waits for a response of the heartbeat process, and how often it looks for that, s.
-_ECHO_TIMEOUT, _POLL_INTERVAL = 15.0, 0.002
+#: The statuses with which a server rejects the content of a request.
+_REJECTIONS = (400, 413)
 
 
 class ClientProtocol(Protocol):
@@ -136,12 +138,14 @@ class AsyncAdded:
         return await self._client.wait(self.id, timeout)
 
     async def result(self, timeout: Seconds | None = None) -> Any:
-        """Return what the job produced. Raises `JobEnded` when it did not complete, and `LookupError` if it is removed."""
+        """Return what the job produced. Raises `JobEnded` unless it completed, and `LookupError` if the result is missing."""
         if (caller := running_job()) is not None and not caller.is_settled:
             _warn_of_blocking(caller.type)
         job = await self.wait(timeout)
         if not has_succeeded(job):
             raise JobEnded(job)
+        if job.result_omitted is not None:
+            raise result_omitted(self.id, job.result_omitted)
         if has_lost_result(job) and not self._returns_none:
             raise LookupError(f"job {self.id} completed, but its result is no longer stored: {REMOVAL}")
         return job.result
@@ -160,8 +164,8 @@ class AsyncClaimed:
     _progress: Any = None
     #: For the job of a worker: the worker's calls that pause a share, each with its job.
     _pauses: dict[Future[None], AsyncClaimed] | None = None
-    #: While the function of a task runs: what looks at a result that it gives to `complete`.
-    _check: Callable[[AsyncClaimed, Any], Awaitable[None]] | None = None
+    #: For the job of a task: the codec of its return annotation.
+    _result_codec: ValueCodec | None = None
     #: The failure that was reported through `fail`, and whether the job has reached its time limit.
     _failure: Exception | None = None
     _has_timed_out = False
@@ -249,7 +253,7 @@ class AsyncClaimed:
         if "dependencies" not in self._raw:
             raise AttributeError("`job.dependencies` requires dependencies=True on the worker or the claim")
         return [
-            OmittedDependency(it["work_id"], it["state"])
+            OmittedDependency(it["work_id"], it["state"], omitted_reason=it.get("omitted_reason"))
             if it.get("omitted")
             else Dependency(it["work_id"], it["state"], it.get("result"))
             for it in self._raw["dependencies"]
@@ -259,19 +263,38 @@ class AsyncClaimed:
         """End the job as completed, and add the jobs that follow from it in the same step.
 
         Each of `then` has a `payload` and the options of `add`. Raises `StaleToken` when the job was lost.
+        A result that can't be stored is omitted.
         """
         if self._workflow is not None:
             await self._workflow.before_end(is_failure=False)
-        if self._check is not None:
-            await self._check(self, result)
-        body: dict[str, Any] = {"work_id": self.id, "token": self.token}
-        if result is not None:
-            body["result"] = result
-        if then and (follow := [{"work_id": new_id()} | as_sent(it.get("payload"), _without_payload(it)) for it in then]):
-            body["then"] = follow
-        await self._end_by(self._client._complete(encoded(body)))
+        follow_ups = [{"work_id": new_id()} | as_sent(it.get("payload"), _without_payload(it)) for it in then or ()]
+        await self._store(stored(result, self._result_codec), follow_ups)
         if self._workflow is not None:
             self._workflow.after_end()
+
+    async def _store(self, result: StoredResult, then: list[dict[str, Any]]) -> None:
+        """Complete the job. If that is rejected, omit the result: a second rejection is caused by `then`."""
+        try:
+            await self._send_completion(result, then)
+        except ApiError as refusal:
+            if refusal.status not in _REJECTIONS or result.value is None:
+                raise
+            result = rejected(refusal)
+            await self._send_completion(result, then)
+        except (TypeError, ValueError, RecursionError):  # The request nests the result deeper, or a thread has changed it.
+            if result.value is None:
+                raise
+            result = unstorable(result.value)
+            await self._send_completion(result, then)
+
+        if result.omitted_reason is not None:
+            log_for(self).warning("job %s completed, but its result is omitted: %s", self.id, result.omitted_reason)
+
+    async def _send_completion(self, result: StoredResult, then: list[dict[str, Any]]) -> None:
+        body = {"work_id": self.id, "token": self.token} | result.fields()
+        if then:
+            body["then"] = then
+        await self._end_by(self._client._complete(encoded(body)))
 
     async def fail(
         self, error: str, *, retry: bool = True, retry_in: Seconds | None = None, pause_share: Seconds | None = None
@@ -291,7 +314,13 @@ class AsyncClaimed:
         """Return whether no attempt follows this error."""
         if self._resumes:
             return False
-        return is_refusal(error) or self._was_last_attempt or 0 < self._max_attempts <= self._attempts_used
+        is_last = self._was_last_attempt or 0 < self._max_attempts <= self._attempts_used
+        return is_last or is_refusal(error) or self._skips_retries
+
+    @property
+    def _skips_retries(self) -> bool:
+        """Whether the next failure of the job or of a step is final. Only `inline()` decides that by itself."""
+        return False
 
     @property
     def _attempts_used(self) -> int:
@@ -525,21 +554,6 @@ class AsyncClaimed:
         is_lost = self.lost in ("lost", "expired") and self._max_attempts != 1
         return self._calls.end is not None or (is_lost and self._calls.has_advanced)
 
-    async def _note(self, note: dict[str, str]) -> None:
-        """Say in the job's progress that its result is changed, before the job ends. Nothing here fails the job."""
-        # The job's own progress may leave no space.
-        for before in (self._progress, None):
-            with suppress(QuorateError, TypeError, ValueError):
-                self.progress(progress := with_note(before, self.attempt, note))
-                # An earlier progress that the heartbeat process is sending would overwrite the note.
-                with self._leases.echo(self.token) as echoed:
-                    until = monotonic() + _ECHO_TIMEOUT
-                    while not echoed.is_set() and monotonic() < until:
-                        await self._client._io.sleep(_POLL_INTERVAL)
-                item = {"work_id": self.id, "token": self.token, "progress": progress}
-                await self._client.call("POST", "/work/heartbeat", {"items": [item]})
-                return
-
     async def _end(self, path: str, body: dict[str, Any]) -> None:
         with self._pausing(body):
             await self._end_by(self._client.call("POST", path, {"work_id": self.id, "token": self.token} | body))
@@ -571,12 +585,12 @@ class AsyncClaimed:
             if pause is not None:
                 pause.set_result(None)
 
-    def _as_end(self, result: Any, error: BaseException | None) -> tuple[str, dict[str, Any]]:
+    def _as_end(self, result: StoredResult, error: BaseException | None) -> tuple[str, dict[str, Any]]:
         """Return the path and the body of the call that ends the job with what its function returned or raised."""
         body = {"work_id": self.id, "token": self.token}
         if error is not None:
             return "/work/fail", body | self._as_failure(**failure(error, self._masked))
-        return "/work/complete", body | ({} if result is None else {"result": result})
+        return "/work/complete", body | result.fields()
 
     def _begin(self) -> bool:
         """Mark the job as begun. If it is too late, requeue it and return `False`: the heartbeat process may have done so."""

@@ -11,7 +11,6 @@ The lease of a cancelled job is extended until its `end` or `drop`, because the 
           {"hold": [["job", 17, 30.0, 5.2, …], …]}    the first fields of `_Lease`
           {"drop": [17, …]}    {"progress": [17, {"any": "JSON"}]}
           {"saves": 17}                        the job saves steps or checkpoints
-          {"echo": 17}                         comes back once no earlier progress can be sent any more
           {"end": ["job", 17, {…}]}            with the `error` of a failed attempt, or the fields of a release
           {"output": ["job", 17, "text", 0]}   what the job has printed, after that many bytes
           {"flush": true}                      comes back as the echo 0 once the output of ended jobs is sent
@@ -235,9 +234,6 @@ class Heartbeater:
             self._requests.add(self._confirm_long_poll)
         if "end" in command:
             self._end(*command["end"])
-        if "echo" in command:
-            # Only this thread sends progress, so none is on its way.
-            self._emit({"echo": command["echo"]})
 
     def _confirm_long_poll(self, _: HeartbeatConnection) -> None:
         _wait_until(lambda: self._has_polled or not self._expects_jobs or self._long_polls.sent_at < _NEVER)

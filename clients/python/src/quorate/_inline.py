@@ -21,9 +21,10 @@ from urllib.parse import parse_qs, unquote
 from ._child_items import PARENT_TAG
 from ._clock import monotonic
 from ._context import _current, running_job
+from ._dependencies import as_dependency
 from ._failures import failure
 from ._fenced_calls import WAITS
-from ._handles import AsyncAdded, AsyncClaimed, _without_payload, check_progress
+from ._handles import AsyncAdded, AsyncClaimed, check_progress
 from ._hooks import has_django
 from ._ids import new_id
 from ._inline_children import BATCH_TYPE, InlineSet
@@ -33,15 +34,15 @@ from ._io import has_loop
 from ._json import encoded
 from ._pins import TrustStore
 from ._replay import failed_steps
-from ._results import cut, with_note
+from ._results import StoredResult, stored
 from ._servers import Settings
 from ._steps import is_suspension
 from ._tags import TRACE_TAGS
 from ._token import AccessToken
-from ._validation import RESULT_MAX, invalid, validated
+from ._validation import check_depth, invalid, validated
 from .aio import AsyncClient
 from .client import Claimed
-from .errors import ChildFailed, IdConflict, JobEnded, NotFound, QuorateError, TooLarge, WaitTimedOut, WrongState
+from .errors import ChildFailed, IdConflict, JobEnded, NotFound, QuorateError, WaitTimedOut, WrongState
 from .jobs import Job, JobOptions, Seconds, as_sent, milliseconds
 from .saved import Saved
 
@@ -62,6 +63,8 @@ class _Chain:
 
     #: The first final failure of one of those jobs.
     error: Exception | None = None
+    #: How many of those jobs have failed for good, other than the children of a set.
+    failures: int = 0
     is_endless: bool = False
 
     def abort(self, why: str) -> Exception:
@@ -185,7 +188,7 @@ class InlineClient(AsyncClient):
         """Run a job. The failure of a child is left to its parent."""
         before = [self._jobs[it] for it in job.raw.get("depends_on", ())]
         raw = {**job.raw, "token": 0}
-        raw["dependencies"] = [{"work_id": it.id, "state": it.state, "result": it.result} for it in before]
+        raw["dependencies"] = [as_dependency(it) for it in before]
         completed = sum(it.state == "completed" for it in before)
         if completed < raw.get("depends_min", len(before)) and raw.get("on_dependency_failure") != "run":
             self._jobs[job.id] = Job.of(raw | {"state": "failed", "error": "a job that it depends on didn't complete"})
@@ -213,6 +216,7 @@ class InlineClient(AsyncClient):
             self._jobs[job.id] = Job.of(raw | {"state": "failed", "error": text})
             if is_child and not isinstance(error, ReplayError):
                 return
+            chain.failures += 1
             # The outermost job's own error wins, unless it only results from a child's.
             if chain.error is None or not (depth or chain.is_endless or isinstance(error, JobEnded | ChildFailed)):
                 chain.error = error
@@ -291,22 +295,25 @@ class InlineClient(AsyncClient):
             job = InlineJob(self, {**json.loads(encoded(raw)), "state": "claimed", "attempt": attempt})
             job._progress = job._raw.get("progress")
             job.ends_at, job.chain, job.depth = monotonic() + limit, chain, depth
+            job.failures_before = chain.failures
             is_check = replay.result is not None
             job._is_replay_check = is_check or previous is not None
             try:
-                text = encoded(result := await self._call_until_suspended(job, previous or self._function_for(job)))
+                result = stored(await self._call_until_suspended(job, previous or self._function_for(job)))
                 if job.is_late:
                     raise TimeoutError(f"{job.type}: the time limit of {limit:g} s (`run_max`) was reached")
                 if job._workflow is not None and job._failure is None:
-                    replay.compare(job._workflow, None if job.is_settled else text)
+                    replay.compare(job._workflow, None if job.is_settled else _replay_text(result))
                     if job._workflow.calls.end == WAITS or not (job.is_settled or is_check):
                         raw, attempt = {**raw, "progress": job._progress}, job._attempts_used
                         continue
                 if not job.is_snoozed and (job._failure is None or job._is_final(job._failure)):
                     if job._failure is not None:
                         on_failure(job.job, job._failure)
-                    end = {"state": "completed", "result": json.loads(text) if len(text) <= RESULT_MAX else cut(result)}
-                    return Job.of({**raw, **end, **job.end, "attempt": attempt, "progress": job._progress})
+                    if not job.is_settled:
+                        job.ends_at = inf  # The function has returned in time.
+                        await job._store(result, [])
+                    return Job.of({**raw, **job.end, "attempt": attempt, "progress": job._progress})
             except ReplayError:
                 raise
             except Exception as error:
@@ -359,6 +366,11 @@ def _as_job(body: Mapping[str, Any]) -> dict[str, Any]:
     raw = defaults | validated(body)
     state = "blocked" if raw.get("depends_on") else "scheduled" if raw.get("delay_ms") or "run_at_ms" in raw else "pending"
     return raw | {"state": state}
+
+
+def _replay_text(result: StoredResult) -> bytes:
+    """Return what a workflow's replay must return, too."""
+    return encoded(result.value) if result.omitted_reason is None else b"an omitted result"
 
 
 def _chain_of_caller() -> tuple[_Chain, int]:
@@ -429,37 +441,44 @@ class InlineJob(AsyncClaimed):
     """A job that no server knows."""
 
     _client: AsyncClient
-    #: How the function itself has ended it, if it has.
+    #: How it has ended, if it has.
     end: Mapping[str, Any] = {}
     #: When its time limit is reached, by the monotonic clock, and how many jobs that it has added are running.
     ends_at, stops = inf, 0
     chain: _Chain
     #: How many jobs are above it in its chain, and whether its function has released it.
     depth, is_snoozed = 0, False
+    #: The failures of its chain before this run.
+    failures_before = 0
     _has_function, _defers_saves = True, False
+
+    @property
+    def _skips_retries(self) -> bool:
+        """Whether a job below this run has failed for good, so that the outermost add raises in any case.
+
+        A retry would repeat all attempts of that job, and so would each retry at every level above.
+        """
+        return self.chain.failures > self.failures_before
 
     @property
     def is_late(self) -> bool:
         """Whether it has reached its time limit before its end."""
         return not (self.is_settled or self.stops) and monotonic() > self.ends_at
 
-    async def complete(self, result: Any = None, *, then: Iterable[Mapping[str, Any]] = ()) -> None:
-        """End the job, and do those that follow from it."""
-        if self._workflow is not None:
-            await self._workflow.before_end(is_failure=False)
-        if self._check is not None:
-            await self._check(self, result)
-        if len(text := encoded(result)) > RESULT_MAX:
-            raise TooLarge(413, {"error": "a result must be at most 256 KiB of JSON", "code": "payload_too_large"})
+    async def _store(self, result: StoredResult, then: list[dict[str, Any]]) -> None:
+        """End the job, and run those that follow from it."""
+        self._follow_ups: list[Job] = []
+        await super()._store(result, then)
+        for job in self._follow_ups:
+            await cast(InlineClient, self._client)._start(job)
+
+    async def _send_completion(self, result: StoredResult, then: list[dict[str, Any]]) -> None:
+        check_depth("result", result.value)
         if self.is_late:
             return
-        client = cast(InlineClient, self._client)
-        new = client._record([_as_job(as_sent(it.get("payload"), _without_payload(it))) for it in then])
-        self.end, self.is_settled = {"state": "completed", "result": json.loads(text)}, True
-        for job in new:
-            await client._start(job)
-        if self._workflow is not None:
-            self._workflow.after_end()
+        self._follow_ups = cast(InlineClient, self._client)._record([_as_job(it) for it in then])
+        self.end = {"state": "completed"} | json.loads(encoded(result.fields()))
+        self.is_settled = True
 
     def progress(self, progress: Any) -> None:
         """Keep a progress for the next attempt."""
@@ -492,9 +511,6 @@ class InlineJob(AsyncClaimed):
 
     def _settle(self, response: Mapping[str, Any] | None = None) -> None:  # noqa: ARG002
         self.is_settled = True
-
-    async def _note(self, note: dict[str, str]) -> None:
-        self._progress = with_note(self._progress, self.attempt, note)
 
     def _leave(self, why: str | None = None) -> None:
         self.end, self.is_settled = {"state": "failed", "error": why}, True

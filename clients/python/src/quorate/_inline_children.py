@@ -9,7 +9,6 @@ from dataclasses import dataclass, field
 from typing import Any, get_args
 
 from ._json import encoded
-from ._results import note_of
 from .children import ChildState
 from .errors import IdConflict
 from .jobs import Job
@@ -46,5 +45,7 @@ def _row(index: int, job: Job) -> dict[str, Any]:
         job.state if job.has_ended else "unfinished",
         job.error and job.error.encode()[:_ERROR_MAX].decode(errors="ignore"),
     )
-    as_text = isinstance(job.result, str) and note_of(job) is not None
-    return {"index": index, "work_id": job.id, "state": state, "result": job.result, "error": error, "as_text": as_text}
+    row = {"index": index, "work_id": job.id, "state": state, "result": job.result, "error": error}
+    if job.result_omitted is not None:
+        row |= {"omitted": True, "omitted_reason": f"the result of child {index} is omitted: {job.result_omitted}"}
+    return row

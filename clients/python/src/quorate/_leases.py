@@ -179,17 +179,6 @@ class Leases:
         with self._lock:
             self._send({"saves": token})
 
-    @contextmanager
-    def echo(self, token: int) -> Iterator[threading.Event]:
-        """Return an event that is set once the heartbeat process sends no other progress of a job than the latest."""
-        try:
-            with self._lock:
-                echoed = self._echoes[token] = threading.Event()
-                self._send({"echo": token})
-            yield echoed
-        finally:
-            self._echoes.pop(token, None)
-
     def requeue(self, token: int, end: dict[str, Any]) -> None:
         """Requeue a job without waiting for a server. `end` has the `error` of a failure, or the fields of a release.
 

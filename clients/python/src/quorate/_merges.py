@@ -21,7 +21,7 @@ class MergeWarnings:
         self._warned_at: dict[str, float] = {}
 
     def hint(self, response: Mapping[str, Any]) -> None:
-        """Pass on the server's hint about an add: a merge that loses something, or a job that expires before it is due."""
+        """Pass on the server's hint about an add: a merge that loses something, or a time that is probably a mistake."""
         if hint := response.get("hint"):
             if response.get("duplicate"):
                 self._throttled("%s", hint)

@@ -39,7 +39,7 @@ _REPLACED = {
     "addresses": "broker broker_url connection url host port servers",
     "access_token": "token password",
     "modules": "include imports",
-    "concurrency": "slots threads pool",
+    "concurrency": "slots threads pool max",
     "jobs_per_process": "max_tasks_per_child",
     "burst": "batch",
 }
@@ -91,19 +91,12 @@ def advice_for(name: str, known: Collection[str]) -> str | None:
     return meant.get(name) or meant.get(closest(name, known, 0.75) or closest(name, meant, 0.85) or "")
 
 
-def check_options(names: Iterable[str], known: Collection[str], what: str, *, lenient: bool = False) -> None:
-    """Raise `TypeError` for an unknown name. With `lenient`, a name that no option replaces only causes a warning."""
+def check_options(names: Iterable[str], known: Collection[str], what: str) -> None:
+    """Raise `TypeError` for an unknown name."""
     for name in names:
         if name not in known:
-            _reject(str(name), tuple(known), what, lenient)
-
-
-@functools.lru_cache(1000)
-def _reject(name: str, known: tuple[str, ...], what: str, lenient: bool) -> None:
-    advice = advice_for(name, known) or f"the options are {', '.join(known)}"
-    if advice.startswith("use `") or not lenient:
-        raise TypeError(f"unknown option {name!r} for {what}; {advice}")
-    warn_ignored(name, f"it is unknown for {what}; {advice}")
+            advice = advice_for(str(name), known) or f"the options are {', '.join(known)}"
+            raise TypeError(f"unknown option {name!r} for {what}; {advice}")
 
 
 @functools.lru_cache(1000)

@@ -85,7 +85,7 @@ class Supervisor:
 
         Raises `NotPermitted` when a process ends with it: another would have the same access token.
         """
-        with SignalHandler(self._stop, self._give_up):
+        with SignalHandler(self.stop, self._give_up):
             try:
                 while self._children or (self._count and self._ends_at is None):
                     self._poll()
@@ -98,10 +98,11 @@ class Supervisor:
         if self._refusal is not None:
             raise self._refusal
 
-    def _stop(self) -> None:
+    def stop(self) -> None:
+        """Have the processes finish their jobs and exit. Any thread may call it."""
         drain = self._options["drain"]
         self._ends_at = float("inf") if drain is None else monotonic() + milliseconds("drain", drain) / 1000 + _EXIT_TIMEOUT
-        for child in self._children:
+        for child in list(self._children):
             child.stop()
 
     def _give_up(self) -> None:
@@ -145,7 +146,7 @@ class Supervisor:
     def _replace(self, child: _WorkerProcess, code: int) -> None:
         self._refusal = self._refusal or child.refusal
         if self._refusal is not None and self._ends_at is None:
-            self._stop()
+            self.stop()
         if child.has_app and not (child.is_exiting and code >= 0):
             self._report(child, code)
         if self._ends_at is not None:

@@ -1,56 +1,114 @@
-"""Results that the servers can't keep as they were returned. Their own jobs complete; a job that gets one fails."""
+"""Converts a function's result to what its job stores: JSON that reads back equal, or the reason why there is none.
+
+A reason follows "the result of job X is omitted: ". It has paths and types, but none of the result's values.
+"""
 
 from __future__ import annotations
 
-import json
-import re
+import math
+from collections.abc import Iterator
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Any
 
+from ._equality import first_difference
 from ._failures import as_text
 from ._json import encoded
-from .jobs import Job
+from ._validation import RESULT_MAX
+from ._values import ValueCodec
+from .errors import ApiError
 
-#: How much is kept of a result that is too large, bytes.
-_KEPT_MAX = 200 << 10
-#: How this client and the TypeScript client end such a result.
-_CUT = re.compile(r"… \((cut: \d+ characters|the rest was too large for a result)\)\Z")
-#: The field of a job's progress that says what happened to its result. The TypeScript client uses it, too.
-_NOTE = "quorate.result"
+_PLAIN = ValueCodec(Any)
+#: The most characters of a path or a server's message, so that the advice fits into the 256 bytes that a server keeps.
+_DETAIL_MAX = 120
 
 
-def text_of(result: Any) -> str:
-    """Return what can be kept of a result that isn't JSON."""
+@dataclass(frozen=True, slots=True)
+class StoredResult:
+    """A result as JSON, or the reason why it is omitted."""
+
+    value: Any = None
+    omitted_reason: str | None = None
+
+    def fields(self) -> dict[str, Any]:
+        """Return it as `POST /work/complete` takes it, and as a job has it."""
+        if self.omitted_reason is not None:
+            return {"result_omitted": self.omitted_reason}
+        return {} if self.value is None else {"result": self.value}
+
+
+_NO_RESULT = StoredResult()
+
+
+def stored(result: Any, codec: ValueCodec | None = None) -> StoredResult:
+    """Convert a result. `codec` is that of a task's return annotation. The work is done, so this never raises."""
+    if result is None:
+        return _NO_RESULT
+    if isinstance(result, StoredResult):
+        return result
+
+    try:
+        if codec is not None and codec.converts and isinstance(result, Iterator):
+            result = list(result)
+        value, change = (codec or _PLAIN).dump(result)
+        size = len(encoded(value))
+    except Exception:  # A model's own code may raise anything.
+        return unstorable(result, codec)
+
+    if change is not None:
+        return unstorable(result, codec)
+    if size > RESULT_MAX:
+        advice = "Store it elsewhere, and return its address"
+        return StoredResult(omitted_reason=f"it has {size} bytes, and the limit is {RESULT_MAX}. {advice}")
+    return StoredResult(value)
+
+
+def unstorable(result: Any, codec: ValueCodec | None = None) -> StoredResult:
+    """Omit a result that has no JSON form, or wouldn't read back equal."""
+    if codec is not None and codec.converts:
+        path, part = _changed_part(result, codec)
+        problem = f"is a {type(part).__name__}, which wouldn't come back equal from JSON"
+        advice = "Annotate the exact return type, and return no secret or excluded fields"
+    else:
+        try:
+            path, problem = next(_flaws(result, "result"))
+        except RecursionError:
+            path, problem = "result", "contains itself, or is nested too deeply"
+        except Exception:
+            path, problem = "result", "would change in JSON"
+        advice = "Return only JSON" + ("" if codec is None else ", or annotate the return type and install Pydantic")
+    return StoredResult(omitted_reason=as_text(f"{path[:_DETAIL_MAX]} {problem}. {advice}"))
+
+
+def rejected(refusal: ApiError) -> StoredResult:
+    """Omit a result that a server has rejected."""
+    message = str(refusal)[:_DETAIL_MAX].removesuffix(".")
+    return StoredResult(omitted_reason=f"the server rejected it ({message}). Return a smaller or simpler value")
+
+
+def _changed_part(result: Any, codec: ValueCodec) -> tuple[str, Any]:
+    """Return the path and the value of the first part that an annotation doesn't restore."""
     with suppress(Exception):
-        return as_text(json.dumps(result, default=str) if isinstance(result, dict | list | tuple) else str(result))
-    with suppress(Exception):
-        return as_text(repr(result))
-    return f"a {type(result).__name__} that can't be shown"
+        if found := first_difference(result, codec.load(codec.dump(result)[0]), "result"):
+            return found.path, found.given
+    return "result", result
 
 
-def cut(result: Any) -> str:
-    """Return the beginning of a result's JSON, as a text that a server takes."""
-    text = encoded(result)[:_KEPT_MAX].decode(errors="ignore")
-    # Within a text, each quote takes two bytes.
-    while len(encoded(text)) > _KEPT_MAX * 1.25:
-        text = text[: len(text) * 3 // 4]
-    return text + "… (the rest was too large for a result)"
-
-
-def is_cut(result: Any) -> bool:
-    """Return whether a worker has truncated a result."""
-    return isinstance(result, str) and _CUT.search(result[-60:]) is not None
-
-
-def with_note(progress: Any, attempt: int, note: dict[str, str]) -> dict[str, Any]:
-    """Return a job's progress with the note that the result of this attempt was changed."""
-    before = progress if isinstance(progress, dict) else {} if progress is None else {"progress": progress}
-    return before | {_NOTE: {"attempt": attempt, **note}}
-
-
-def note_of(job: Job) -> dict[str, Any] | None:
-    """Return what happened to the result of a job, in the field `change`; `None` if it is whole."""
-    if is_cut(job.result):
-        return {"change": " was cut, because it was too large"}
-    note = job.progress.get(_NOTE) if isinstance(job.progress, dict) else None
-    return note if isinstance(note, dict) and note.get("attempt") == job.attempt else None
+def _flaws(value: Any, path: str) -> Iterator[tuple[str, str]]:
+    """Yield the path and the problem of each part that isn't JSON."""
+    if isinstance(value, dict):
+        for key, item in value.items():
+            if not isinstance(key, str):
+                yield path, f"has a key of the type {type(key).__name__}, but JSON's keys are strings"
+            yield from _flaws(item, f"{path}[{key!r}]")
+    elif isinstance(value, list | tuple):
+        for index, item in enumerate(value):
+            yield from _flaws(item, f"{path}[{index}]")
+    elif isinstance(value, float):
+        if not math.isfinite(value):
+            yield path, "is NaN or infinite, which isn't JSON"
+    elif isinstance(value, str):
+        if value.encode(errors="replace").decode() != value:
+            yield path, "is a string that isn't valid Unicode"
+    elif not isinstance(value, int | None):
+        yield path, f"is a {type(value).__name__}, which isn't JSON"

@@ -1,15 +1,16 @@
-"""Sets the schedules of an app's tasks when a worker starts, and says what it can't set or finds left over."""
+"""Sets the schedules of an app's tasks when a worker starts, and reports schedules that are left over."""
 
 from __future__ import annotations
 
 import threading
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
+from typing import Any
 
 from ._logs import log
 from .client import Client
-from .errors import ApiError, NotPermitted, OutcomeUnknown, QuorateError, Unreachable
-from .schedules import Schedule, ScheduleOptions
+from .errors import ApiError, NotPermitted, OutcomeUnknown, QuorateError, Unreachable, api_error
+from .schedules import ScheduleOptions, as_schedule
 
 #: How long the start and the end of a worker wait for its schedules, s.
 _WAIT_MAX = 3.0
@@ -21,8 +22,8 @@ def is_scheduled(options: ScheduleOptions) -> bool:
 
 
 @contextmanager
-def setting_schedules(client: Client, tasks: Mapping[str, ScheduleOptions]) -> Iterator[None]:
-    """Set the schedules before a block, or in an outage while it runs. A late error is logged, and raised after the block."""
+def setting_schedules(client: Client, tasks: Mapping[str, ScheduleOptions], stop: Callable[[], object]) -> Iterator[None]:
+    """Set the schedules before a block, or after an outage while it runs. A late error calls `stop`, and is then raised."""
     started, ended = threading.Event(), threading.Event()
     errors: list[Exception] = []
 
@@ -32,7 +33,8 @@ def setting_schedules(client: Client, tasks: Mapping[str, ScheduleOptions]) -> I
         except Exception as error:
             errors.append(error)
             if started.is_set():
-                log.exception("can't set the schedules of the tasks")
+                log.error("the worker is stopping: %s", error)
+                stop()
 
     (thread := threading.Thread(target=work, name="quorate-schedules", daemon=True)).start()
     try:
@@ -48,7 +50,7 @@ def setting_schedules(client: Client, tasks: Mapping[str, ScheduleOptions]) -> I
 
 
 def set_schedules(client: Client, tasks: Mapping[str, ScheduleOptions], ended: threading.Event | None = None) -> None:
-    """Set the schedules of tasks, given by their names. Raises `NotPermitted` if the servers refuse the token altogether."""
+    """Set the schedules of tasks, given by their names. Retries until `ended`, but raises a permanent error."""
     for name, options in tasks.items():
         while is_scheduled(options):
             try:
@@ -56,17 +58,27 @@ def set_schedules(client: Client, tasks: Mapping[str, ScheduleOptions], ended: t
                 break
             except (Unreachable, OutcomeUnknown, ApiError) as error:
                 if isinstance(error, ApiError) and not error.retryable:
-                    raise
+                    raise api_error(error.status, error._body | {"error": _cannot_set(name, error)}) from None
                 log.warning("can't set the schedule of %s, retrying: %s", name, error)
                 if (ended or threading.Event()).wait(1):
                     return
+            except (TypeError, ValueError) as error:
+                raise ValueError(_cannot_set(name, error)) from None
+    _report_leftovers(client, tasks)
+
+
+def _cannot_set(name: str, error: Exception) -> str:
+    return f"can't set the schedule of the task {name}: {error}"
+
+
+def _report_leftovers(client: Client, tasks: Mapping[str, ScheduleOptions]) -> None:
     try:
         schedules = client.schedules()
     except QuorateError:
         return  # The worker needs no right to read them, and waits for its servers itself.
     queues = {options.get("queue") or "default" for options in tasks.values()}
     for schedule in schedules:
-        name, (queue, kind) = schedule.name, _target(schedule)
+        name, (queue, kind) = schedule.name, _target(schedule.raw)
         is_of_a_task = kind == name and schedule.raw["job"].get("payload") in ({}, None)  # TypeScript sets none.
         if is_of_a_task and queue in queues and not is_scheduled(tasks.get(name, {})):
             message = "no task has `cron` or `every` for the schedule %s, which remains: `queue schedule delete %s` removes it"
@@ -74,30 +86,29 @@ def set_schedules(client: Client, tasks: Mapping[str, ScheduleOptions], ended: t
 
 
 def _set(client: Client, name: str, options: ScheduleOptions) -> None:
-    before = None
+    # `unique` is only for the task's calls: a schedule has `overlap`.
+    without_key: ScheduleOptions = {**options, "unique": False}
     try:
-        before = client.schedule(name)
+        client.set_schedule(name, {}, **without_key)
     except NotPermitted as refusal:
-        log.debug("the schedule of %s can't be read: %s", name, refusal)
-    try:
-        # `unique` is only for the task's calls: a schedule has `overlap`.
-        without_key: ScheduleOptions = {**options, "unique": False}
-        after = client.set_schedule(name, {}, **without_key)
-    except NotPermitted as refusal:
-        if refusal.status != 403:
+        if refusal.status != 403 or not _exists(client, name, as_schedule({}, without_key)):
             raise
-        message = "the schedule of %s can't be set: that requires an access token for all queues with the scope `manage` (%s)"
-        log.warning(message, name, "the existing schedule is unchanged" if before else "the task isn't scheduled")
-        return
-    if before is not None and _target(before) != _target(after):
-        message = (
-            "the schedule %s added jobs to the queue %s (type %s), and is overwritten. If it was another app's, that app's task"
-            " no longer runs: give one of the two tasks another `type`"
-        )
-        log.warning(message, name, *_target(before))
 
 
-def _target(schedule: Schedule) -> tuple[str, str]:
+def _exists(client: Client, name: str, wanted: Mapping[str, Any]) -> bool:
+    """Return whether somebody else has set a schedule with this queue, type and times."""
+    try:
+        found = client.schedule(name)
+    except NotPermitted:
+        return False
+    return found is not None and _target(found.raw) == _target(wanted) and _times(found.raw) == _times(wanted)
+
+
+def _target(schedule: Mapping[str, Any]) -> tuple[str, str]:
     """Return the queue and the type of a schedule's jobs."""
-    job = schedule.raw["job"]
+    job = schedule["job"]
     return job.get("queue", "default"), job.get("work_type", "default")
+
+
+def _times(schedule: Mapping[str, Any]) -> object:
+    return schedule.get("every_ms") or (schedule["cron"].split(), schedule.get("time_zone") or "UTC")

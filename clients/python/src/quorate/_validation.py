@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import time
 from collections.abc import Callable, Mapping
 from typing import Any
 
@@ -16,6 +17,7 @@ Rule = tuple[Callable[[Any], object], str]
 
 PAYLOAD_MAX, RESULT_MAX = 1 << 20, 256 << 10
 _DEPTH_MAX, _KEY_MAX, _DELAY_MAX = 125, 4096, 100 * 365 * 86_400_000
+_EARLY_EXPIRY = "ends before the job is due, so it would never run. It counts from the enqueue, so add the delay to it"
 
 
 def _name(longest: int, more: str = "") -> Rule:
@@ -87,18 +89,25 @@ def _depth(value: Any) -> int:
     return depth
 
 
+def check_depth(field: str, value: Any) -> None:
+    """Raise a server's error for JSON that is nested too deeply."""
+    if _depth(value) > _DEPTH_MAX:
+        raise invalid(field, f"must be nested at most {_DEPTH_MAX} levels deep")
+
+
 def validated(body: Mapping[str, Any]) -> dict[str, Any]:
     """Return a copy of the body of an add, as a server reads it. Raises the error that a server would return."""
     job: dict[str, Any] = json.loads(encoded(body))
     if len(encoded(job["payload"])) > PAYLOAD_MAX:
         raise TooLarge(413, {"error": "a payload must be at most 1 MiB of JSON", "code": "payload_too_large"})
-    if _depth(job["payload"]) > _DEPTH_MAX:
-        raise invalid("payload", f"must be nested at most {_DEPTH_MAX} levels deep")
+    check_depth("payload", job["payload"])
     for field, value in (job | {f"backoff.{name}": it for name, it in job.get("backoff", {}).items()}).items():
         if field not in ("payload", "backoff") and (problem := problem_of(field, value)):
             raise invalid(field, problem)
+    delay_ms = job["run_at_ms"] - time.time() * 1000 if "run_at_ms" in job else job.get("delay_ms", 0)
     for field, is_wrong, problem in (
         ("run_at_ms", "delay_ms" in job, "can't be combined with `delay_ms`"),
+        ("expires_in_ms", job.get("expires_in_ms", 0) <= delay_ms, _EARLY_EXPIRY),
         ("on_duplicate", "unique" not in job, "requires `unique`"),
         ("unique", job.get("depends_on"), "can't be combined with `depends_on`"),
         ("unique", len({"unique", *job.get("tags", ())}) > TAGS_MAX, f"allows at most {TAGS_MAX - 1} other tags"),

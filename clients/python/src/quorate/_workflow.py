@@ -27,7 +27,7 @@ from ._saves import Saves
 from ._scheduler import Scheduler
 from ._steps import check_name, enclosing, is_suspension, stored_result
 from ._strict_values import strictly_dumped
-from .errors import Refuse, Retry, StepFailed, Suspended, WrongState
+from .errors import Refuse, ResultOmitted, Retry, StepFailed, Suspended, WrongState
 from .jobs import as_pause, milliseconds
 
 #: The longest backoff after an error that the cluster had no space for, s.
@@ -314,7 +314,7 @@ class Workflow:
             except (Exception, SystemExit, asyncio.CancelledError) as error:
                 if _is_interruption(error):
                     raise
-                await self._fail_attempt(call, error, limit)
+                await self._fail_attempt(call, error, 1 if self._job._skips_retries else limit)
             else:
                 is_cheap_to_repeat = limit > 1 and monotonic() - begun < _SHORT_STEP
                 await self._save_value(call, function, value, has_result, is_cheap_to_repeat)
@@ -377,7 +377,7 @@ class Workflow:
     async def _fail_attempt(self, call: Call, error: BaseException, limit: int) -> None:
         self.calls.check()
         job, attempt = self._job, call.error["attempt"] + 1 if call.error else 1
-        is_final = attempt >= limit or isinstance(error, Refuse) or self.scheduler.is_dropped(call)
+        is_final = attempt >= limit or isinstance(error, Refuse | ResultOmitted) or self.scheduler.is_dropped(call)
         fields = step_error(error, job._masked) | {"attempt": attempt}
         if isinstance(error, Retry):
             self.scheduler.share_pause = as_pause(error.pause_share) or self.scheduler.share_pause

@@ -32,6 +32,7 @@ from ._options import checks_options
 from ._output_reader import read_output
 from ._process_local import ProcessLocal
 from ._progress import ProgressBar
+from ._results import StoredResult
 from ._servers import ServerPool, Settings
 from ._strict_values import strictly_dumped
 from ._token import AccessToken
@@ -511,7 +512,7 @@ class AsyncClient:
         return list(response["items"])
 
     async def _end_and_claim(
-        self, job: AsyncClaimed, result: Any, error: BaseException | None, claim: dict[str, Any]
+        self, job: AsyncClaimed, result: StoredResult, error: BaseException | None, claim: dict[str, Any]
     ) -> list[dict[str, Any]]:
         """End a job, and claim the next one in the same request. Returns no job if none waits."""
         path, end = job._as_end(result, error)
@@ -600,7 +601,9 @@ class AsyncClient:
         if last is not None and not last.is_settled and last.lost is None:
             try:
                 asked = self._as_claim(queues, **claim)
-                claimed = await self._with_results(self._hold(asked, await self._end_and_claim(last, None, None, asked)))
+                claimed = await self._with_results(
+                    self._hold(asked, await self._end_and_claim(last, StoredResult(), None, asked))
+                )
             except StaleToken:
                 last.lost = "lost"
         while not claimed:

@@ -24,7 +24,6 @@ from ._child_outcomes import AsyncChildren, Children
 from ._context import _current, running_job
 from ._definitions import HookRegistry, ModuleLoad, is_same, name_of, variables_of_main
 from ._dependencies import REFERENCE, dependencies, filled, items_of, load, references, send_around
-from ._equality import difference, outline
 from ._handles import AsyncAdded, AsyncClaimed, _without_payload
 from ._hooks import Hook, has_django, keep_transactions, outcome, surround, surround_async
 from ._inline import InlineClient, InlineJob, finish
@@ -36,7 +35,7 @@ from ._options import advice_for, check_options, checks_options, points_to, warn
 from ._outbox import OutboxId, ResultReference, check_dependency, insert, insert_async, outbox_json
 from ._output_capture import capture_output
 from ._path import changed_names
-from ._results import text_of
+from ._results import StoredResult, stored
 from ._signatures import bound, by_parameter, kind_of, signature_of
 from ._task_schedules import is_scheduled, setting_schedules
 from ._tracing import Tracer, with_trace_tags
@@ -179,12 +178,11 @@ class Task(Generic[P, R, C]):
     def options(self, **options: Unpack[JobOptions]) -> Self:
         """Return the task with other options for its jobs: `send.options(delay=60).add("a@example.org")`."""
         for name in options:
-            if name in ("cron", "every") and options.get(name) not in (None, self._options.get(name)):
+            if name in ("cron", "every"):
                 raise TypeError(f"`{name}` belongs in `@app.task(…)` or `set_schedule`; in `options(…)`, it schedules nothing")
             if name in _DEFINITION_OPTIONS:
-                warn_ignored(name, "it belongs in `@app.task(…)`, not in `options(…)`")
-            elif name not in JobOptions.__annotations__:
-                check_options([name], JobOptions.__annotations__, "a job", lenient=True)
+                raise TypeError(f"`{name}` belongs in `@app.task(…)`, not in `options(…)`")
+        check_options(options, JobOptions.__annotations__, "a job")
         return self._with(merged_options(self._options, options))
 
     def _with(self, options: Mapping[str, Any]) -> Self:
@@ -301,7 +299,7 @@ class Task(Generic[P, R, C]):
 
     async def _arguments(self, job: AsyncClaimed) -> inspect.BoundArguments:
         """Return the arguments that a job has, with the results of other jobs in their places."""
-        job._check = _check_result
+        job._result_codec = self._values("return")
         try:
             sent = by_parameter(self._signature, job.payload)
         except TypeError as error:
@@ -309,7 +307,7 @@ class Task(Generic[P, R, C]):
         arguments: dict[str, Any] = {}
         for name, value in sent.items():
             values, named = self._values(name), references(value, self._is_rest(name))
-            others = await dependencies(job, named) if named else {}
+            others = await dependencies(job, named, with_types=self._app._converts_results()) if named else {}
             try:
                 arguments[name] = load(values, value, others, self._app._result_type)
             except (TypeError, ValueError, Refuse) as error:
@@ -318,18 +316,6 @@ class Task(Generic[P, R, C]):
             return bound(self._signature, arguments)
         except TypeError as error:
             raise TypeError(f"{self.type} {error}") from None
-
-    async def _result(self, job: AsyncClaimed, value: Any) -> Any:
-        """Return what a job keeps of its function's result. The work is done, so a change is only noted."""
-        values, job._check = self._values("return"), None
-        try:
-            kept, change = values.dump(value)
-        except Exception as error:  # A model's own code may raise anything.
-            kept, change = text_of(value), f" is stored as text, because it isn't JSON: {error}"
-        if change is not None:
-            # What Pydantic has converted may have lost more than its types.
-            await _note_change(job, value, change, is_whole=not values.converts or difference(value, kept) is None)
-        return kept
 
     def _do(self, job: Claimed) -> Any:
         with surround(self._app._hooks(job._claimed), job):
@@ -341,39 +327,28 @@ class Task(Generic[P, R, C]):
                 value = self._function(*given.args, **given.kwargs)
             if inspect.isawaitable(value):
                 value = _wait_for(job._claimed, value)
-            return run(self._result(job._claimed, self._ran(value)))
+            return self._result(value)
 
     async def _do_async(self, job: AsyncClaimed) -> Any:
         async def work() -> Any:
             given = await self._arguments(job)
             if self._is_workflow:
                 call = functools.partial(self._function, *given.args, **given.kwargs)
-                return await self._result(job, self._ran(await job._begin_workflow(self._changed).run_async(call)))
-            return await self._result(job, self._ran(await cast(Any, self._function(*given.args, **given.kwargs))))
+                return self._result(await job._begin_workflow(self._changed).run_async(call))
+            return self._result(await cast(Any, self._function(*given.args, **given.kwargs)))
 
         hooks = self._app._hooks(job)
         return await (surround_async(hooks, job, work) if hooks else work())
 
-    def _ran(self, value: Any) -> Any:
-        """Return a function's result. Raises `Refuse` if a decorator has hidden a `yield`, or if it is only a handle."""
+    def _result(self, value: Any) -> StoredResult:
+        """Convert a function's result. Raises `Refuse` if a decorator has hidden a `yield`, or if it is only a handle."""
         if inspect.isasyncgen(value) or (inspect.isgenerator(value) and value.gi_code.co_name != "<genexpr>"):
             advice = "remove it. To return `results()`, collect them in a list"
             raise Refuse(f"{self.type} returned a generator and did no work, because its function has a `yield`; {advice}")
         if type(value) in (Children, AsyncChildren):
             raise Refuse(f"{self.type} returned its children, which end with it; return a list of their `results()`")
-        return asdict(value) if isinstance(value, Counts) and not self._values("return").converts else value
-
-
-async def _check_result(job: AsyncClaimed, value: Any) -> None:
-    """Note it if JSON changes a result with which a function completes its job itself."""
-    if (change := ValueCodec(Any).dump(value)[1]) is not None:
-        await _note_change(job, value, change, is_whole=True)
-
-
-async def _note_change(job: AsyncClaimed, value: Any, change: str, *, is_whole: bool) -> None:
-    if not job.is_settled and job.lost is None:
-        log_for(job).warning("job %s: a job that takes its result as an argument may fail: the result%s", job.id, change)
-        await job._note({"change": text_of(change)[:200], "outline": outline(value) if is_whole else ""})
+        codec = self._values("return")
+        return stored(asdict(value) if isinstance(value, Counts) and not codec.converts else value, codec)
 
 
 def _is_job(value: Any) -> bool:
@@ -653,9 +628,9 @@ class App:
         after its end, and `add` raises `QuorateError` if its calls or its result differ.
         `previous` maps workflows to their functions before a deploy. The old function runs each job to its end, and `add`
         raises `QuorateError` unless the current function can then replay that job.
-        A task that fails is tried again without a pause; `add` raises what its last attempt raises. No client of the
-        process, or of a Python program that it starts, reaches a server meanwhile, except for that of the fixture
-        `quorate_server`: their calls raise `QuorateError`.
+        A task that fails is tried again without a pause; `add` raises what its last attempt raises. An attempt is the
+        last if a job that it added has failed for good. No client of the process, or of a Python program that it starts,
+        reaches a server meanwhile, except for that of the fixture `quorate_server`: their calls raise `QuorateError`.
         """
         old = dict(self._previous_version(task, function) for task, function in (previous or {}).items())
         made = InlineClient(self._function_for, self._report_failure, run=run, messages=list(messages), previous=old)
@@ -714,9 +689,11 @@ class App:
         `processes` that many others do the work: each imports the app, one that ends is replaced, and a task beyond its
         `run_max` ends with its process. `jobs_per_process` requires `processes`: after that many jobs, a fresh process
         takes over. `exclude_queues` are skipped, and `log_level` is a level of `logging`. The rest is as for `Worker`.
-        Raises `NotPermitted` when the servers refuse the access token.
+        Raises `NotPermitted` when the servers refuse the access token, and `ApiError` if they reject a task's schedule.
         """
         import multiprocessing  # It takes a while, and only workers need it.
+
+        from ._processes import Supervisor
 
         if getattr(multiprocessing.current_process(), "_inheriting", False):
             return  # A child reads the program again to know its functions: it has work of its own.
@@ -731,15 +708,15 @@ class App:
         options |= {"queues": queues, "exclude_queues": exclude_queues, "concurrency": concurrency, "drain": drain}
         options |= {"burst": burst, "log_level": log_level, "liveness_file": liveness_file}
         worker = self.worker(**options)
-        with setting_schedules(self.client, {name: task._options for name, task in self._tasks.items()}):
-            if processes is None:
-                # A notebook has an event loop, and more to lose than a worker.
-                worker._owns_process = threading.current_thread() is threading.main_thread() and not has_loop()
-                worker.run()
-            else:
-                from ._processes import Supervisor
-
-                Supervisor(self, processes, options, jobs_per_process).run()
+        schedules = {name: task._options for name, task in self._tasks.items()}
+        runner: Worker | Supervisor = worker
+        if processes is None:
+            # A notebook has an event loop, and more to lose than a worker.
+            worker._owns_process = threading.current_thread() is threading.main_thread() and not has_loop()
+        else:
+            runner = Supervisor(self, processes, options, jobs_per_process)
+        with setting_schedules(self.client, schedules, runner.stop):
+            runner.run()
 
     def _outline(self) -> list[str]:
         """Name its tasks, their variables and its hooks, which another process must find, too."""
@@ -778,6 +755,10 @@ class App:
             log_for(job).warning(message, name)
         age = time.time() - job.job.raw.get("added_at_ms", 0) / 1000
         job.release(min(max(1, age, count / 10), _UNKNOWN_DELAY_MAX), reason=f"the worker has no task {name}", unstarted=True)
+
+    def _converts_results(self) -> bool:
+        """Return whether the result of any task differs from its JSON, so that an argument may need that task's type."""
+        return any(task._values("return").converts for task in self._tasks.values())
 
     def _result_type(self, type: str) -> ValueCodec | None:
         return self._tasks[type]._values("return") if type in self._tasks else None
@@ -854,8 +835,7 @@ def _claim_options(given: Mapping[str, Any], *others: str) -> dict[str, Any]:
     """Return the options that an app's worker passes on to its claims. `others` are the caller's own options."""
     options = dict(given)
     for name in options.keys() & {"types", "client", "workflow", "changed", "strict"}:
-        warn_ignored(name, "an app's worker takes it from the app and its tasks")
-        del options[name]
+        raise TypeError(f"unknown option {name!r} for an app's worker, which takes it from the app and its tasks; remove it")
     check_options(options.keys() & {"queue"}, _WORKER_OPTIONS, "a worker")
     check_ability(options, "a worker", *_WORKER_OPTIONS, *others)
     return options

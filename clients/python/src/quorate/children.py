@@ -6,6 +6,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
 from typing import Any, Generic, Literal, ParamSpec, Protocol, TypeVar, cast
 
+from ._base_errors import ResultOmitted
+
 P = ParamSpec("P")
 R_co = TypeVar("R_co", covariant=True)
 
@@ -68,19 +70,19 @@ class Outcome(Generic[R_co]):
     state: ChildState
     #: The first 256 bytes of its error.
     error: str | None = None
-    #: Why its result is missing, with the name of the limit.
+    #: Why its result is missing.
     omitted_reason: str | None = None
     _result: Any = field(default=None, repr=False)
     _codec: _Loader | None = field(default=None, repr=False, compare=False)
 
     @property
     def omitted(self) -> bool:
-        """Whether its result is missing because of a limit."""
+        """Whether its result is missing, because it couldn't be stored or a limit has removed it."""
         return self.omitted_reason is not None
 
     @property
     def result(self) -> R_co:
-        """What the child returned; `None` unless it completed. Raises `LookupError` if the result is omitted."""
+        """What the child returned; `None` unless it completed. Raises `ResultOmitted` if the result is omitted."""
         if self.omitted:
-            raise LookupError(self.omitted_reason)
+            raise ResultOmitted(self.omitted_reason)
         return cast(R_co, self._result if self._codec is None else self._codec.load(self._result))

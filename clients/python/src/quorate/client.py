@@ -47,7 +47,7 @@ class Added:
         return run(self._added.wait(timeout))
 
     def result(self, timeout: Seconds | None = None) -> Any:
-        """Return what the job produced. Raises `JobEnded` when it did not complete, and `LookupError` if it is removed."""
+        """Return what the job produced. Raises `JobEnded` unless it completed, and `LookupError` if the result is missing."""
         return run(self._added.result(timeout))
 
     def __repr__(self) -> str:
@@ -113,6 +113,7 @@ class Claimed:
         """End the job as completed, and add the jobs that follow from it in the same step.
 
         Each of `then` has a `payload` and the options of `add`. Raises `StaleToken` when the job was lost.
+        A result that can't be stored is omitted.
         """
         run(self._claimed.complete(result, then=then))
 

@@ -5,13 +5,11 @@ from __future__ import annotations
 import re
 from typing import Any
 
+from ._base_errors import QuorateError as QuorateError
+from ._base_errors import ResultOmitted as ResultOmitted
 from ._options import checks_options
 from .children import Counts, Outcome
 from .jobs import Job, Seconds, as_pause, milliseconds
-
-
-class QuorateError(Exception):
-    """Every error of this package."""
 
 
 class Unreachable(QuorateError):
@@ -72,7 +70,7 @@ class IdConflict(ApiError):
 
 
 class TooLarge(ApiError):
-    """A payload has over 1 MiB, or a result over 256 KiB."""
+    """A value exceeds its size limit, such as 1 MiB for a payload."""
 
 
 class QueueFull(ApiError):

@@ -8,8 +8,9 @@ from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from typing import Any, Literal, TypedDict
 
+from ._base_errors import result_omitted
 from ._multidicts import checked_multidicts, has_multidicts
-from ._options import check_options, warn_ignored
+from ._options import check_options
 from ._retry_for import retry_policy
 from ._tags import fit_trace_tags
 from ._unique import key_of
@@ -68,7 +69,7 @@ class JobOptions(TypedDict, total=False):
     retry_for: Seconds
     #: How long it waits after a failed attempt.
     backoff: Backoff
-    #: It expires unless it is claimed within this time after the enqueue. That includes its delay.
+    #: It expires unless it is claimed within this time after the enqueue. That includes its delay, so it must be longer.
     expires_in: Seconds
     #: Jobs, or their ids, that must complete first.
     depends_on: Iterable[Any]
@@ -137,9 +138,7 @@ def check_ability(ability: Mapping[str, Any], what: str, *others: str) -> None:
     """Raise `TypeError` for an unknown option of a claim or a worker. `others` are the caller's own options."""
     if "queues" in ability:
         raise TypeError(f"unknown option 'queues' for {what}; pass each queue as a positional argument")
-    for name in ability.keys() & {"max", "wait_ms"}:
-        warn_ignored(name, "a worker has `concurrency`, and `claim` has `max` and `wait`, in seconds")
-    check_options(ability.keys() - _CLAIM_FIELDS - {"max", "wait_ms"}, [*others, "lease", *Ability.__annotations__], what)
+    check_options(ability.keys() - _CLAIM_FIELDS, [*others, "lease", *Ability.__annotations__], what)
 
 
 def merged_options(general: Mapping[str, Any], specific: Mapping[str, Any]) -> dict[str, Any]:
@@ -172,9 +171,7 @@ def as_sent(payload: Any, options: Mapping[str, Any]) -> dict[str, Any]:
     body: dict[str, Any] = {"payload": payload}
     for name, value in options.items():
         if name not in JobOptions.__annotations__:
-            if value is not None:
-                check_options([name], JobOptions.__annotations__, "a job")
-            warn_ignored(name, "it is unknown for a job")
+            check_options([name], JobOptions.__annotations__, "a job")
         if value is None:
             continue
         if name in _SPANS:
@@ -231,7 +228,7 @@ class Job:
     max_attempts: int = 0
     #: The last progress that a worker reported.
     progress: Any = None
-    #: What it produced.
+    #: What it produced; `None` if that is omitted.
     result: Any = None
     #: The last error that a worker reported.
     error: str | None = None
@@ -244,6 +241,8 @@ class Job:
     dead_letter_of: str | None = None
     #: The sleep, receive or child set that it waits for.
     waiting_for: str | None = None
+    #: Why its result couldn't be stored, although it completed.
+    result_omitted: str | None = None
 
     @property
     def attempts(self) -> list[Attempt]:
@@ -282,19 +281,23 @@ class Job:
             "share",
             "dead_letter_of",
             "waiting_for",
+            "result_omitted",
         )
         known = {name: raw[name] for name in same if raw.get(name) is not None}
+        if "result_omitted" in known:
+            known.pop("result", None)  # An older worker may have stored a substitute.
         return cls(id=raw["work_id"], type=raw.get("work_type", ""), raw=raw, **known)
 
 
 def has_succeeded(job: Job) -> bool:
     """Return whether a job's work was done. Deleting a moved dead letter also completes it, but without a result."""
-    return job.state == "completed" and (job.dead_letter_of is None or job.result is not None)
+    has_result = job.result is not None or job.result_omitted is not None
+    return job.state == "completed" and (job.dead_letter_of is None or has_result)
 
 
 def has_lost_result(job: Job) -> bool:
     """Return whether a completed job may have had a result that is no longer stored."""
-    return job.state == "completed" and bool(job.raw.get("tombstone")) and job.result is None
+    return job.state == "completed" and bool(job.raw.get("tombstone")) and job.result is None and job.result_omitted is None
 
 
 @dataclass(frozen=True, slots=True)
@@ -305,8 +308,10 @@ class Dependency:
     state: State
     #: What it produced. Reading it raises `LookupError` if it is `omitted`.
     result: Any = None
-    #: Whether the result is gone, or exceeded the claim's 1 MiB of results and couldn't be read.
+    #: Whether the result couldn't be stored, is gone, or exceeded the claim's 1 MiB of results and couldn't be read.
     omitted: bool = False
+    #: Why the result couldn't be stored.
+    omitted_reason: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -318,6 +323,8 @@ class OmittedDependency(Dependency):
 
     def __getattr__(self, name: str) -> Any:
         if name == "result":
+            if self.omitted_reason is not None:
+                raise result_omitted(self.id, self.omitted_reason)
             limits = (
                 f"a claim has at most 1 MiB of results and this client couldn't read the others (scope `read`), or {REMOVAL}"
             )
@@ -325,4 +332,4 @@ class OmittedDependency(Dependency):
         return object.__getattribute__(self, name)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return OmittedDependency, (self.id, self.state)
+        return OmittedDependency, (self.id, self.state, self.omitted, self.omitted_reason)

@@ -74,11 +74,9 @@ def as_schedule(payload: Any, options: Mapping[str, Any]) -> dict[str, Any]:
     body: dict[str, Any] = {}
     of_job: dict[str, Any] = {}
     for name, value in options.items():
-        if value is None:
-            if name not in ScheduleOptions.__annotations__:
-                of_job[name] = None  # `as_sent` warns of it.
-            continue
         check_options([name], ScheduleOptions.__annotations__, "a schedule")
+        if value is None:
+            continue
         if name in JobOptions.__annotations__:
             of_job[name] = value
         elif name == "every":

@@ -38,14 +38,14 @@ from ._lifecycle import WorkerHook, run_hook, run_stop_hooks
 from ._logs import enable_logger, log, log_failure, log_for, log_started, log_startup
 from ._path import changed_names
 from ._presence import Announcer, check_queues, keep_touching
-from ._results import cut, text_of
+from ._results import StoredResult, stored
 from ._shared_memory import PendingClaim
 from ._signals import SignalHandler
 from ._threads import SerialThread, ThreadPool
 from ._token import Secret
 from .aio import AsyncClient
 from .client import Added, Claimed, Client
-from .errors import ApiError, InvalidArgument, NotPermitted, QuorateError, Retry, StaleToken, TooLarge
+from .errors import ApiError, NotPermitted, QuorateError, Retry, StaleToken
 from .jobs import Ability, JobOptions, Seconds, check_ability, milliseconds
 
 #: The most types, and the most queues, that one claim names.
@@ -698,13 +698,13 @@ class _WorkerRun:
             end = (job._calls and job._calls.end) or ("was requeued" if job._was_released else "completed")
             log_for(job).info("job %s (%s) %s after %.3f s", job.id, job.type, end, lasted)
         if not job.is_settled and job.lost is None:
-            await self._settle(job, result, error)
+            await self._settle(job, stored(result), error)
             if job._was_last_attempt and (failed := error or job._failure) is not None:
                 log_failure(job, f"failed after {lasted:.3f} s", failed)
         if job._final_log is not None:
             await asyncio.wrap_future(job._final_log)  # Backpressure for slow log handlers.
 
-    async def _settle(self, job: AsyncClaimed, result: Any, error: BaseException | None) -> None:
+    async def _settle(self, job: AsyncClaimed, result: StoredResult, error: BaseException | None) -> None:
         """Free a job's slot, and report its end."""
         if isinstance(error, Retry) and error.pause_share:
             # The slot stays taken until the servers know the pause.
@@ -720,7 +720,7 @@ class _WorkerRun:
             else:
                 self._send_gathered()
                 can_claim = not (self._is_claiming or self._is_stopping) and self._free_capacity() <= 1
-                if can_claim and await self._end_and_claim(job, result, error):
+                if can_claim and result.omitted_reason is None and await self._end_and_claim(job, result, error):
                     return
         await self._report(job, result, error)
 
@@ -741,7 +741,7 @@ class _WorkerRun:
         if self._gathered is not None:
             self._gathered.set()
 
-    async def _end_and_claim(self, job: AsyncClaimed, result: Any, error: BaseException | None) -> bool:
+    async def _end_and_claim(self, job: AsyncClaimed, result: StoredResult, error: BaseException | None) -> bool:
         """End a job and claim the next one in the same request. Returns `False` if the end must still be reported."""
         self._is_claiming = True
         try:
@@ -828,7 +828,7 @@ class _WorkerRun:
             log_started(job)
         return True
 
-    async def _report(self, job: AsyncClaimed, result: Any, error: BaseException | None) -> None:
+    async def _report(self, job: AsyncClaimed, result: StoredResult, error: BaseException | None) -> None:
         """Say what became of a job until a server has acknowledged it, or the job is lost."""
         while job.lost is None:
             try:
@@ -838,27 +838,12 @@ class _WorkerRun:
             except StaleToken as stale:
                 log_for(job).warning("job %s: lease lost; its result is discarded: %s", job.id, stale)
                 return None
-            except (TypeError, ValueError, RecursionError) as problem:
-                # The work is done all the same.
-                log_for(job).warning("job %s: its result is stored as text, because it isn't JSON: %s", job.id, problem)
-                result = text_of(result)
-                continue
-            except TooLarge:
-                log_for(job).warning("job %s: its result exceeds 256 KiB and is truncated", job.id)
-                result = cut(result)
-                continue
             except ApiError as refusal:
                 if refusal.status == 401:
                     self._on_refusal(refusal)
-                elif isinstance(refusal, InvalidArgument) and error is None and not isinstance(result, str):
-                    log_for(job).warning(
-                        "job %s: its result is stored as text, because the server rejected it: %s", job.id, refusal
-                    )
-                    result = cut(result)
-                    continue
                 elif not refusal.retryable:
                     log_for(job).warning("job %s: the server rejected its outcome: %s", job.id, refusal)
-                    error, result = (refusal, None) if error is None else (QuorateError(str(refusal)), None)
+                    error = refusal if error is None else QuorateError(str(refusal))
             except QuorateError as problem:
                 log_for(job).warning("job %s: can't report its outcome, retrying: %s", job.id, problem)
             await asyncio.sleep(_RETRY_DELAY)

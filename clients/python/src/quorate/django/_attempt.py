@@ -22,13 +22,13 @@ from .._handles import AsyncClaimed
 from .._hooks import surround
 from .._inline import InlineJob, _within_limit
 from .._io import run
-from .._json import encoded
+from .._results import StoredResult
 from .._steps import is_suspension
 from .._tracing import is_failure
-from .._validation import RESULT_MAX
-from ..errors import QuorateError, Refuse
+from ..errors import QuorateError
 from ..jobs import Job
-from ._convert import announce, error_of, error_text, normalized, package_of, result_of
+from ._convert import announce, error_of, error_text, package_of, result_of, stored_return_value
+from ._result import return_value_of
 
 #: This process's latest failed attempts, by the job's id and the attempt's number. A claim lacks a job's history.
 _failed: OrderedDict[tuple[str, int], dict[str, Any]] = OrderedDict()
@@ -44,7 +44,7 @@ def manage_connections(_: Any) -> Iterator[None]:
         close_old_connections()
 
 
-def run_attempt(task: Any, job: AsyncClaimed, *, changed: tuple[str, ...] | None, shares_loop: bool) -> Any:
+def run_attempt(task: Any, job: AsyncClaimed, *, changed: tuple[str, ...] | None, shares_loop: bool) -> StoredResult:
     """Run a task in the job's thread, and return its result. With `shares_loop`, coroutines run on the worker's loop.
 
     Only a workflow has `changed`.
@@ -65,7 +65,7 @@ def run_attempt(task: Any, job: AsyncClaimed, *, changed: tuple[str, ...] | None
     job._failure_hooks += (surround([manage_connections], job)(announce_failure),)
     try:
         call = partial(_call, task, result, job, job._loop if shares_loop else None)
-        value = call() if changed is None else job._begin_workflow(changed).run(call)
+        value: StoredResult = call() if changed is None else job._begin_workflow(changed).run(call)
     except BaseException as error:
         job._error_text = error_text(error, job._masked)
         if not (job._has_timed_out or is_suspension(error)):
@@ -77,7 +77,8 @@ def run_attempt(task: Any, job: AsyncClaimed, *, changed: tuple[str, ...] | None
                     _failed.popitem(last=False)
         raise
     if not (job.is_settled or job._is_replay_check) and job.lost is None:
-        announce("task_finished", result, status=statuses.SUCCESSFUL, finished_at=timezone.now(), _return_value=value)
+        changes = {"status": statuses.SUCCESSFUL, "finished_at": timezone.now(), "_return_value": return_value_of(value)}
+        announce("task_finished", result, **changes)
     return value
 
 
@@ -91,19 +92,13 @@ def _with_history(job: AsyncClaimed, attempt: dict[str, Any], *, may_ask: bool) 
     return replace(job.job, raw={**job._raw, "attempts": [*earlier, attempt]})
 
 
-def _call(task: Any, result: Any, job: AsyncClaimed, loop: asyncio.AbstractEventLoop | None) -> Any:
-    """Call a task. A return value that can't be stored whole fails it without a retry, which would repeat the work."""
+def _call(task: Any, result: Any, job: AsyncClaimed, loop: asyncio.AbstractEventLoop | None) -> StoredResult:
     context = [import_module(str(package_of(task))).TaskContext(task_result=result)] if task.takes_context else []
     if iscoroutinefunction(task.func):
         value = _run_async(job, loop, partial(task.acall, *context, *result.args, **result.kwargs))
     else:
         value = task.call(*context, *result.args, **result.kwargs)
-    try:
-        if len(encoded(value := normalized(task, value))) > RESULT_MAX:
-            raise ValueError("it exceeds 256 KiB of JSON; store it elsewhere and return a reference")
-    except (TypeError, ValueError) as error:
-        raise Refuse(f"the return value of {task.module_path} can't be stored: {error}") from error
-    return value
+    return stored_return_value(task, value)
 
 
 def _run_async(job: AsyncClaimed, loop: asyncio.AbstractEventLoop | None, function: Callable[[], Awaitable[Any]]) -> Any:

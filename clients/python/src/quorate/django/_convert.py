@@ -22,8 +22,10 @@ from django.utils import timezone
 from .._failures import as_text
 from .._json import encoded
 from .._multidicts import checked_multidicts
+from .._results import StoredResult, stored, unstorable
 from .._validation import problem_of
 from ..jobs import Job, has_succeeded, milliseconds
+from ._result import result_class, return_value_of
 from ._settings import WORKFLOW_OPTIONS
 
 #: The two packages with Django's task API. Each has its own classes and signals.
@@ -39,9 +41,21 @@ def package_of(task: object) -> str | None:
 
 
 def normalized(task: Any, value: Any) -> Any:
-    """Return a value as JSON, by Django's rules."""
+    """Return arguments as JSON, by Django's rules."""
+    return json.loads(encoded(_normalize(task, value)), object_pairs_hook=_with_distinct_keys)
+
+
+def stored_return_value(task: Any, value: Any) -> StoredResult:
+    """Convert a task's return value by Django's rules, or omit it."""
+    try:
+        return stored(_normalize(task, value))
+    except (TypeError, ValueError, RecursionError):
+        return unstorable(value)
+
+
+def _normalize(task: Any, value: Any) -> Any:
     utils = import_module("django.utils.json" if package_of(task) == "django.tasks" else "django_tasks.utils")
-    return json.loads(encoded(utils.normalize_json(checked_multidicts(value))), object_pairs_hook=_with_distinct_keys)
+    return utils.normalize_json(checked_multidicts(value))
 
 
 def _with_distinct_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
@@ -122,7 +136,7 @@ def result_of(task: Any, job: Job) -> Any:
     if status == "READY" and (job.has_ended or job.dead_letter_of):
         status, errors = "FAILED", [*errors[:-1], job.error or f"the job ended as {job.state}"]
     workers, enqueued_at = [it["node_id"] for it in attempts], job.payload.get("enqueued_at")
-    result = base.TaskResult(
+    result = result_class(package_of(task))(
         task=task,
         id=job.id,
         status=base.TaskResultStatus[status],
@@ -137,7 +151,7 @@ def result_of(task: Any, job: Job) -> Any:
         # Django counts attempts by this list, but the job's history may be incomplete.
         worker_ids=["-"] * (job.attempt - len(workers)) + workers,
     )
-    object.__setattr__(result, "_return_value", job.result)
+    object.__setattr__(result, "_return_value", return_value_of(StoredResult(job.result, job.result_omitted)))
     return result
 
 

@@ -8,7 +8,7 @@ from typing import Any
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 
-from .._options import check_options, closest, warn_ignored
+from .._options import check_options, closest
 from .._path import changed_names
 from ..jobs import merged_options, milliseconds
 
@@ -87,12 +87,15 @@ def changed_of(options: Mapping[str, Any]) -> tuple[str, ...] | None:
 
 def _check_entry(params: Mapping[str, Any]) -> None:
     for name in params:
+        if name in _ENTRY:
+            continue
         if name.lower() in _OPTIONS:
-            warn_ignored(name, "in the setting TASKS, move it into OPTIONS")
-        elif name not in _ENTRY:
-            if meant := closest(name.upper(), _ENTRY, 0.8):
-                raise TypeError(f"unknown key {name!r} in the setting TASKS; use {meant}")
-            warn_ignored(name, f"a backend in the setting TASKS has only {', '.join(_ENTRY)}")
+            advice = "move it into OPTIONS"
+        elif meant := closest(name.upper(), _ENTRY, 0.8):
+            advice = f"use {meant}"
+        else:
+            advice = f"a backend has only {', '.join(_ENTRY)}"
+        raise TypeError(f"unknown key {name!r} in the setting TASKS; {advice}")
 
 
 def _checked(given: Any, known: tuple[str, ...], where: str) -> dict[str, Any]:
