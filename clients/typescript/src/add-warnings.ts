@@ -14,7 +14,7 @@ export class AddWarnings {
     this.#warn = warn;
   }
 
-  /** Passes on the server's hint, such as that a job expires before it is due. */
+  /** Passes on the server's hint, such as that a time looks like seconds instead of milliseconds. */
   hint({ duplicate, hint }: Record<string, unknown>): void {
     if (typeof hint === "string") this.#throttled(duplicate === true ? "merged" : "added", withOptionNames(hint));
   }

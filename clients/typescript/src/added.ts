@@ -2,11 +2,11 @@
 
 import { platform } from "#platform";
 
-import { JobEnded, QuorateError } from "./errors.js";
+import { JobEnded, ResultLost } from "./errors.js";
 import { redirectProperties } from "./foreign-members.js";
 import { hasSucceeded, type Job, type Json } from "./jobs.js";
 import { warnOnce, type WarningHandler } from "./logs.js";
-import { intactResult, lacksResult, resultRemoved } from "./results.js";
+import { exactResult, lacksResult, omissionMessage, resultRemoved } from "./results.js";
 
 const RESULT_IN_JOB = "`result()` inside a job occupies a worker slot while it waits, and deadlocks if all slots do; use `job.call` or `job.gather` in a workflow";
 
@@ -29,12 +29,13 @@ export class Added<Result = Json | undefined> {
     return this.#client.wait(this.id, options);
   }
 
-  /** What the job produced. Throws `JobEnded` when it did not complete, and a `QuorateError` if the result is no longer stored. */
+  /** What the job produced. Throws `JobEnded` when it did not complete, and `ResultLost` if the result is omitted or no longer stored. */
   async result(options?: WaitOptions): Promise<Result> {
     if (platform.currentJob() !== undefined) warnOnce(RESULT_IN_JOB, this.#client.warn);
     const job = await this.wait(options);
     if (!hasSucceeded(job)) throw new JobEnded(job);
-    if (lacksResult(job)) throw new QuorateError(`${resultRemoved(job.id)}, or call \`wait()\` if you don't need the result`);
+    if (job.resultOmitted !== undefined) throw new ResultLost(omissionMessage(job.id, job.resultOmitted));
+    if (lacksResult(job)) throw new ResultLost(`${resultRemoved(job.id)}, or call \`wait()\` if you don't need the result`);
     return this.resultOf(job) as Result;
   }
 
@@ -53,9 +54,9 @@ redirectProperties(Added.prototype, "job", {
 
 /** A call of a task that was added. */
 export class AddedTask<Result> extends Added<Result> {
-  /** In a job's function it also throws `Refuse` for a result that was cut or changed. */
+  /** In a job's function it also throws `Refuse` for a result with an integer that JavaScript rounds. */
   protected override resultOf(job: Job): unknown {
-    return platform.currentJob() === undefined ? job.result : intactResult(job);
+    return platform.currentJob() === undefined ? job.result : exactResult(job.id, job.raw);
   }
 }
 

@@ -166,7 +166,7 @@ export class App {
       const given = Object.fromEntries(Object.entries<unknown>(more).filter(([, value]) => value !== undefined));
       const hasTags = Object.keys(tags).length > 0 || (more.tags ?? common.tags) !== undefined;
       if ((more.type ?? type) !== type || (given["payload"] ?? input) !== input) {
-        warnOnce(`${type}.add ignores the options type and payload; the task's name and input set them`, onWarning);
+        throw new TypeError(`${type}.add doesn't take the options type and payload; the task's name and input set them`);
       }
       const defaults = (more.maxAttempts ?? more.retryForMs) === undefined ? common : withoutLimit;
       return withoutFalseGroup({ ...defaults, ...given, type, ...(hasTags && { tags }), payload: input });
@@ -189,7 +189,7 @@ export class App {
     };
     const outboxJson: Task<Input, Output>["outboxJson"] = (input, more) => jobJson(job(input, more), this.#tracer);
     const call = (input: Input, extra?: object): Promise<Output> => {
-      if (extra?.constructor === Object) warnOnce(`calling the task ${type} runs it now, and ignores options; use ${ADD_USAGE}`, onWarning);
+      if (extra?.constructor === Object) return Promise.reject(new TypeError(`calling the task ${type} runs it now, and takes no options; use ${ADD_USAGE}`));
       return InlineClient.callTask(type, input, (job) => job.runAbandonable(() => run(input, job)), (child, client) => this.#do(child, client));
     };
     redirectMethods(call, "task", FOREIGN_TASK_METHODS);
@@ -246,7 +246,7 @@ export class App {
     return new Worker(named, work, { killWhenBlocked: true, ...options, ...(types && { types }), client, onStart, onStop }, this.#tasks);
   }
 
-  /** Works on the jobs of all tasks until it is stopped, as `Worker.run` does, and sets the schedules of those that have one. */
+  /** Works on the jobs of all tasks until it is stopped, as `Worker.run` does, and sets their schedules. Rejects if one can't be set. */
   run(options?: RunOptions): Promise<void> {
     return asRunPromise(this.#run(options));
   }
@@ -303,7 +303,7 @@ export class App {
     if (rounding !== undefined) throw new Refuse(`${type}: input${rounding}`);
     try {
       if (references.length > 0) await refuseReferences(job, references, client);
-      job.becomeTask(hasDependencies ? await readWhole(job, client) : undefined);
+      job.becomeTask(hasDependencies ? await readWhole(job, client, true) : undefined);
     } catch (error) {
       return requeueUnread(job, error, client);
     }
@@ -329,7 +329,7 @@ function checkTaskOptions(type: string, options: TaskOptions & JobOptions, warn:
   if (Object.hasOwn(options, "name")) throw new TypeError(`unknown option "name" for the task ${type}; the name is the first argument of app.task`);
   checkOptions(options, TASK_OPTIONS, `the task ${type}`, warn);
   retryFields(options);
-  if ((options.type ?? type) !== type) warnOnce(`the task ${type} ignores the option type; its name is the type of its jobs`, warn);
+  if ((options.type ?? type) !== type) throw new TypeError(`unknown option "type" for the task ${type}; its name is the type of its jobs`);
   const unused = (options.cron ?? options.everyMs) === undefined ? SCHEDULE_OPTIONS.filter((name) => options[name] !== undefined) : [];
   if (unused.length > 0) warnOnce(`the task ${type} ignores ${unused.join(" and ")} without cron or everyMs`, warn);
 }

@@ -2,11 +2,9 @@
 
 import { platform } from "#platform";
 
-import { ApiError, OutcomeUnknown } from "./errors.js";
+import { ApiError, isInvalidContent, OutcomeUnknown } from "./errors.js";
 import { now } from "./stopwatch.js";
 
-/** What a server says of a request that it cannot take for one of its items. */
-const ITEM_ERROR_CODES = ["invalid_json", "invalid_argument", "payload_too_large"];
 /** The most items of one request. With more, each waits longer for the others than they save. */
 const ITEMS_MAX = 128;
 /** The most characters of one request, unless a single item is larger. Other callers' small jobs wait behind large requests. */
@@ -107,7 +105,7 @@ export class Batcher<Result> {
         else resolve(result);
       });
     } catch (error) {
-      if (batch.length > 1 && error instanceof ApiError && ITEM_ERROR_CODES.includes(error.code)) {
+      if (batch.length > 1 && isInvalidContent(error)) {
         // One of them spoils the request for all. Halves find it, and the others get through.
         await this.#flush(batch.splice(0, batch.length / 2));
         await this.#flush(batch);

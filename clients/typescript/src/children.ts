@@ -1,8 +1,8 @@
 // The outcomes of a workflow's child jobs, or of a batch.
 
-import { ChildFailed, QuorateError } from "./errors.js";
-import type { ChildCounts, ChildOutcome, ChildState, Json, RawJob } from "./jobs.js";
-import { intactResult } from "./results.js";
+import { ChildFailed, QuorateError, ResultLost } from "./errors.js";
+import type { ChildCounts, ChildOutcome, ChildState, Json } from "./jobs.js";
+import { exactResult } from "./results.js";
 
 const PAGE_MAX = 1000;
 const UNSUCCESSFUL = ["failed", "cancelled", "expired"] as const;
@@ -25,8 +25,8 @@ export interface Row {
   result: Json;
   error: string | null;
   omitted: boolean;
+  /** A whole sentence, which names the child by its index. */
   omitted_reason?: string | undefined;
-  as_text?: boolean;
 }
 
 /** The value of a set's wait. It has the rows if they are small. */
@@ -40,8 +40,6 @@ interface SetOfWorkflow {
   value: SetValue;
   /** If the outcomes belong to other items: ends the run, and returns the error to throw. */
   mismatch: (() => Error) | undefined;
-  /** Called when a result is read that its child stored as text. */
-  onText: (index: number) => void;
 }
 
 /** Reads one child set. */
@@ -78,7 +76,7 @@ export class ChildReader<Result = Json> implements Children<Result> {
 
   async *outcomes(state: ChildState | readonly ChildState[] = []): AsyncGenerator<ChildOutcome<Result>, void, undefined> {
     if (this.#workflow?.mismatch) throw this.#workflow.mismatch();
-    for await (const row of this.#rows([state].flat(), PAGE_MAX)) yield outcomeOf(row, this.#workflow?.onText);
+    for await (const row of this.#rows([state].flat(), PAGE_MAX)) yield outcomeOf(row);
   }
 
   /** Returns the counts, or throws `ChildFailed` if a child was unsuccessful. */
@@ -104,21 +102,13 @@ export class ChildReader<Result = Json> implements Children<Result> {
   }
 }
 
-/** If the result wasn't kept whole, only reading it throws. */
-function outcomeOf<Result>(row: Row, onText?: (index: number) => void): ChildOutcome<Result> {
-  const { index, work_id: id, state, result, error, omitted } = row;
+/** If the result is omitted, only reading it throws. */
+function outcomeOf<Result>(row: Row): ChildOutcome<Result> {
+  const { index, work_id: id, state, error, omitted, omitted_reason: reason = `the result of child ${index} is omitted` } = row;
   const outcome = { index, id, state, error, omitted } as ChildOutcome<Result>;
-  if (onText && row.as_text === true && !omitted) {
-    const get = (): unknown => {
-      const text = intactResult({ id: id ?? "", result });
-      onText(index);
-      return text;
-    };
-    return Object.defineProperty(outcome, "result", { enumerable: true, get });
-  }
   try {
-    if (omitted) throw new QuorateError(`the result of child ${index}${id === null ? "" : ` (job ${id})`} is omitted: ${row.omitted_reason ?? "it is too large"}`);
-    return Object.assign(outcome, { result: intactResult({ id: id ?? "", result, raw: row as unknown as RawJob }) });
+    if (omitted) throw new ResultLost(id === null ? reason : `job ${id}: ${reason}`);
+    return Object.assign(outcome, { result: exactResult(id ?? "", row) });
   } catch (thrown) {
     return Object.defineProperty(outcome, "result", { enumerable: true, get: () => { throw thrown; } });
   }

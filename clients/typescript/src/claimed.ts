@@ -6,7 +6,7 @@ import { Checkpoints } from "./checkpoints.js";
 import type { ChildJob } from "./child-items.js";
 import type { Children } from "./children.js";
 import type { NextClaimOptions } from "./claims.js";
-import { QuorateError, Refuse, Retry, Suspended, type PauseOptions } from "./errors.js";
+import { isInvalidContent, QuorateError, Refuse, Retry, Suspended, type PauseOptions } from "./errors.js";
 import { failureOf, type Failure } from "./failures.js";
 import { rethrowWithOptionNames } from "./field-names.js";
 import { redirectProperties } from "./foreign-members.js";
@@ -14,12 +14,11 @@ import {
   newRunStates, replace, RunState, runStateAt, setIfOpen, type HeartbeatCommand, type LostLease, type RunStateSlot,
 } from "./heartbeat-messages.js";
 import { asItems, jobOf, type Job, type Json, type NewJob, type RawJob, type State } from "./jobs.js";
-import { changeOf, resultOf } from "./json.js";
 import { fieldsOf, type WarningHandler } from "./logs.js";
 import { checkOptions } from "./option-names.js";
 import { checkedNumber, checkedJson, sharePauseOf } from "./options.js";
 import { bytesOf } from "./output-buffer.js";
-import { omittedDependency, withNote } from "./results.js";
+import { encodeResult, omissionMessage, omittedDependency, type EncodedResult } from "./results.js";
 import type { Message, Stored } from "./saved.js";
 import type { CallOptions } from "./servers.js";
 import {
@@ -33,6 +32,7 @@ import { Workflow, type ReplayCheck } from "./workflow.js";
 /** How long the end of a job waits for the heartbeater to report its last progress, ms. */
 const PROGRESS_ACK_TIMEOUT = 30_000;
 const POSTPONED = "the cluster is short of space, and earlier jobs of this type wait for their children";
+const CLAIM_LIMITS = "a claim has at most 1 MiB of results (`client.get` has the others), or the job was removed (see `queue retention`)";
 const WORKFLOW_OPTION = "`{ workflow: true }`";
 
 /** What a job needs of the client that holds it. */
@@ -65,8 +65,14 @@ export interface Dependency {
   state: State;
   /** What it produced. Reading it throws if it is `omitted`. */
   result?: Json;
-  /** Whether the result was left out: those that come with one claim have 1 MiB together, and `Client.get` has the others. */
+  /** Whether the result is missing: its job has omitted it, or it is no longer stored. */
   omitted?: boolean;
+}
+
+/** A dependency as a claim has it. If it is `omitted` without a reason, `GET /work/get` may have the result. */
+export interface RawDependency extends Omit<Dependency, "id"> {
+  work_id: string;
+  omitted_reason?: string;
 }
 
 /** The options of a release. */
@@ -79,12 +85,6 @@ export interface ReleaseOptions extends PauseOptions {
 
 /** How a job's function ended: with a result or an error. */
 export type JobOutcome = { result: unknown } | Failure;
-
-/** The body of a call that ends a job, and a call that must be over before it. */
-interface EndRequest {
-  body: string;
-  noting?: Promise<void> | undefined;
-}
 
 /** A job that this client holds, until it ends it or loses it. */
 export class Claimed {
@@ -156,10 +156,10 @@ export class Claimed {
   /** The jobs that it depends on. Throws unless it was claimed with `dependencies: true`. */
   get dependencies(): Dependency[] {
     if (this.#dependencies !== undefined) return this.#dependencies;
-    const raw = this.job.raw["dependencies"] as (RawJob & { state: State; result?: Json; omitted?: boolean })[] | undefined;
+    const raw = this.job.raw["dependencies"] as RawDependency[] | undefined;
     if (raw === undefined) throw new TypeError(`job ${this.id} was claimed without \`dependencies: true\``);
-    const limits = "a claim has at most 1 MiB of results (`client.get` has the others), or the job was removed (see `queue retention`)";
-    return raw.map(({ work_id: id, ...rest }) => (rest.omitted ? omittedDependency(id, rest.state, `the result of job ${id} is omitted: ${limits}`) : { id, ...rest }));
+    return raw.map(({ work_id: id, omitted_reason: reason = CLAIM_LIMITS, ...rest }) =>
+      (rest.omitted ? omittedDependency(id, rest.state, omissionMessage(id, reason)) : { id, ...rest }));
   }
 
   /** Aborted when the job is no longer this client's, with an `AbortError` as its reason. `lost` says why. */
@@ -286,7 +286,7 @@ export class Claimed {
     this.#dependencies = dependencies;
   }
 
-  /** Makes it the job of a task: it has these dependencies, and notes if its result is changed. For `App`. */
+  /** Makes it the job of a task: it has these dependencies, and omits a result that JSON would change. For `App`. */
   becomeTask(dependencies: Dependency[] | undefined): void {
     this.#isTask = true;
     this.#dependencies = dependencies;
@@ -294,7 +294,7 @@ export class Claimed {
 
   /**
    * Ends the job as completed, and adds the jobs that follow from it in the same step. A result is any JSON of up to 256 KiB;
-   * anything else is kept as a text.
+   * anything else is omitted with a warning, and reading it throws.
    */
   async complete(result?: unknown, then: Iterable<NewJob> = []): Promise<void> {
     if (this.#interruption) throw this.#interruption;
@@ -305,9 +305,19 @@ export class Claimed {
   }
 
   async #complete(result: unknown, follow?: RawJob[]): Promise<void> {
-    const { body, noting } = this.#completion(result, follow);
-    if (noting !== undefined) await noting;
-    await this.#endBy(this.#client.settle(body, follow));
+    const send = async (encoded: EncodedResult): Promise<void> => {
+      await this.#endBy(this.#client.settle(this.#completion(encoded, follow), follow));
+      this.#warnIfOmitted(encoded);
+    };
+
+    const encoded = encodeResult(result, this.#isTask);
+    try {
+      await send(encoded);
+    } catch (error) {
+      if (encoded.json === undefined || !isInvalidContent(error)) throw error;
+      // If a follow-up job was the cause, this is rejected too.
+      await send({ omitted: `the server rejected it (${error.code}). Return plain JSON of up to 256 KiB` });
+    }
   }
 
   /** Ends the attempt. The job is tried again after its backoff or `retryInMs`, unless `retry` is false. It can pause its share. */
@@ -335,12 +345,13 @@ export class Claimed {
    * errors of `complete` and `fail`, which can be called then. For `Worker`.
    */
   async endAndClaim(end: JobOutcome, next: NextClaimOptions): Promise<Claimed[]> {
-    const [path, { body, noting }]: [string, EndRequest] = "error" in end
-      ? ["/work/fail", { body: JSON.stringify({ work_id: this.id, token: this.token, ...this.#failure(end) }) }]
-      : ["/work/complete", this.#completion(end.result)];
-    if (noting !== undefined) await noting;
+    const encoded = "error" in end ? {} : encodeResult(end.result, this.#isTask);
+    const [path, body] = "error" in end
+      ? ["/work/fail", JSON.stringify({ work_id: this.id, token: this.token, ...this.#failure(end) })]
+      : ["/work/complete", this.#completion(encoded)];
     const jobs = await this.#client.endAndClaim(path, body, next, "error" in end ? this.#noteFailure.bind(this, end) : undefined);
     this.#end();
+    this.#warnIfOmitted(encoded);
     return jobs;
   }
 
@@ -574,25 +585,15 @@ export class Claimed {
     }
   }
 
-  /** The call that completes the job. */
-  #completion(result: unknown, follow: unknown[] = []): EndRequest {
-    const { json, flaw } = resultOf(result);
-    if (flaw !== undefined) this.#client.warn(`job ${this.id} stores its result as a string, because the result${flaw}`, fieldsOf(this.job));
-    const body = JSON.stringify({ work_id: this.id, token: this.token, ...(follow.length > 0 && { then: follow }) });
-    if (json === undefined) return { body };
-    const change = this.#isTask ? (flaw ?? changeOf(result)) : undefined;
-    return { body: `${body.slice(0, -1)},"result":${json}}`, noting: change === undefined ? undefined : this.#note(change) };
+  /** The body of the call that completes the job. */
+  #completion({ json, omitted }: EncodedResult, follow: unknown[] = []): string {
+    const reason = omitted && this.#client.masked(omitted);
+    const body = JSON.stringify({ work_id: this.id, token: this.token, result_omitted: reason, ...(follow.length > 0 && { then: follow }) });
+    return json === undefined ? body : `${body.slice(0, -1)},"result":${json}}`;
   }
 
-  /** Says in the job's progress that its result is changed, for the jobs that will read it. */
-  async #note(change: string): Promise<void> {
-    const send = async (before: unknown): Promise<void> => {
-      const progress = withNote(before, this.attempt, change.slice(0, 200).toWellFormed());
-      if (this.#progress !== undefined) await this.#overtake(progress);
-      await this.#client.call("POST", "/work/heartbeat", { items: [{ work_id: this.id, token: this.token, progress }] });
-    };
-    // The job's own progress may be one that no server takes. Nothing here may fail the job.
-    await send(this.#progress).catch(() => send(undefined)).catch(() => undefined);
+  #warnIfOmitted({ omitted }: EncodedResult): void {
+    if (omitted !== undefined) this.#client.warn(this.#client.masked(omissionMessage(this.id, omitted)), fieldsOf(this.job));
   }
 
   /** Has the heartbeater report a progress, and waits for that: an earlier one that is still under way would overwrite it. */

@@ -1,10 +1,10 @@
 // The results that the job of a task gets from the jobs that it depends on.
 
-import type { Claimed, Dependency } from "./claimed.js";
+import type { Claimed, Dependency, RawDependency } from "./claimed.js";
 import { ApiError, QuorateError, Refuse } from "./errors.js";
-import type { Job, Json, RawJob } from "./jobs.js";
+import type { Job, Json } from "./jobs.js";
 import { fieldsOf } from "./logs.js";
-import { intactResult, lacksResult, omittedDependency, resultRemoved } from "./results.js";
+import { exactResult, lacksResult, omissionMessage, omittedDependency, resultRemoved } from "./results.js";
 
 /** What this module needs of a client. */
 interface Client {
@@ -18,6 +18,7 @@ const READS_MAX = 16;
 const REFERENCE = "$result";
 /** The pause before a job is requeued again, and before it can be claimed then, ms. */
 const RETRY_DELAY = 1000;
+const UNREADABLE_JOB = "a claim has at most 1 MiB of results, and the job is gone (see `queue retention`) or the access token can't read it";
 
 /** The ids that a payload names where Python puts references: as an argument, or as an item of one. */
 export function referencesIn(payload: Json): string[] {
@@ -57,8 +58,8 @@ export async function releaseUnstarted(job: Claimed, delayMs: number, reason: st
 
 /** Reads the results that a job's claim has left out. */
 export async function readOmitted(job: Claimed, client: Client): Promise<void> {
-  const isPartial = job.job.raw["dependencies"] !== undefined && job.dependencies.some(({ omitted }) => omitted);
-  if (isPartial) job.setDependencies(await readWhole(job, client, true));
+  const claimed = job.job.raw["dependencies"] as RawDependency[] | undefined;
+  if (claimed?.some(isLeftOut)) job.setDependencies(await readWhole(job, client, false));
 }
 
 /** Wraps a worker's function, so that it also gets the results that the claim has left out. */
@@ -74,30 +75,41 @@ export function withOmittedResults(work: (job: Claimed) => unknown, client: Clie
 }
 
 /**
- * A job's dependencies, also with the results that the claim has left out. Reading one that was cut, changed or lost throws `Refuse`.
- * With `onlyOmitted`, the other dependencies aren't read or checked.
+ * A job's dependencies, also with the results that the claim has left out. Reading an omitted result throws `Refuse`. With `isExact`, so
+ * does reading a result with an integer that JavaScript rounds.
  */
-export async function readWhole({ dependencies, job: { raw } }: Claimed, client: Client, onlyOmitted = false): Promise<Dependency[]> {
-  const claimed = new Map((raw["dependencies"] as RawJob[]).map((other) => [other.work_id, other]));
-  const read = async (dependency: Dependency): Promise<Dependency> => {
-    const { id, state, omitted = false } = dependency;
-    if (onlyOmitted && !omitted) return dependency;
-    const result = omitted ? undefined : dependency.result;
-    const mayDiffer = omitted || (state === "completed" && result !== undefined);
-    const found = mayDiffer ? await client.get(id).catch(unlessForbidden) : undefined;
-    if (omitted && found?.result === undefined) {
-      // An archived job without a result has returned nothing.
-      if (found?.state === state && !lacksResult(found)) return { id, state, omitted };
-      const reason = "a claim has at most 1 MiB of results, and the job is gone (see `queue retention`) or the access token can't read it";
-      return omittedDependency(id, state, found ? resultRemoved(id) : `the result of job ${id} is omitted: ${reason}`);
-    }
-    if (onlyOmitted) return { id, state, result: found?.result as Json };
-    const job: Pick<Job, "id"> & Partial<Job> = { ...found, id, ...(result !== undefined && { result, raw: claimed.get(id) as RawJob }) };
-    return mayDiffer ? { id, state, get result() { return intactResult(job) as Json; } } : { id, state };
+export async function readWhole({ dependencies, job }: Claimed, client: Client, isExact: boolean): Promise<Dependency[]> {
+  const claimed = job.raw["dependencies"] as RawDependency[];
+  const withResult = ({ id, state }: Dependency, holder: object): Dependency => {
+    if (!isExact) return { id, state, result: (holder as { result: Json }).result };
+    return { id, state, get result() { return exactResult(id, holder) as Json; } };
   };
+
+  const read = async (dependency: Dependency, raw: RawDependency): Promise<Dependency> => {
+    if (!raw.omitted) return raw.result === undefined ? dependency : withResult(dependency, raw);
+    if (!isLeftOut(raw)) return dependency;
+
+    const { id, state } = dependency;
+    const found = await client.get(id).catch(unlessForbidden);
+    if (found === undefined) return omittedDependency(id, state, omissionMessage(id, UNREADABLE_JOB));
+    if (found.resultOmitted !== undefined) return omittedDependency(id, state, omissionMessage(id, found.resultOmitted));
+    if (found.result !== undefined) return withResult(dependency, found.raw);
+    // An archived job without a result has returned nothing.
+    if (found.state === state && !lacksResult(found)) return { id, state, omitted: true };
+    return omittedDependency(id, state, resultRemoved(id));
+  };
+
   const whole: Dependency[] = [];
-  for (let at = 0; at < dependencies.length; at += READS_MAX) whole.push(...(await Promise.all(dependencies.slice(at, at + READS_MAX).map(read))));
+  for (let at = 0; at < dependencies.length; at += READS_MAX) {
+    const page = dependencies.slice(at, at + READS_MAX);
+    whole.push(...(await Promise.all(page.map((dependency, index) => read(dependency, claimed[at + index] as RawDependency)))));
+  }
   return whole;
+}
+
+/** Whether the claim lacks a result that the servers may still have. */
+function isLeftOut({ omitted, omitted_reason: reason }: RawDependency): boolean {
+  return omitted === true && reason === undefined;
 }
 
 /** A worker may lack the right to read jobs. */

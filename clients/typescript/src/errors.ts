@@ -48,6 +48,11 @@ export class ApiError extends QuorateError {
   }
 }
 
+/** Whether a server has rejected a request for something in its body. */
+export function isInvalidContent(error: unknown): error is ApiError {
+  return error instanceof ApiError && ["invalid_json", "invalid_argument", "payload_too_large"].includes(error.code);
+}
+
 /** Whether a call was refused because the servers are short of memory or disk. */
 export function isShortage({ code }: ApiError): boolean {
   return code === "memory_full" || code === "disk_full";
@@ -86,6 +91,9 @@ export class JobEnded extends QuorateError {
     this.job = job;
   }
 }
+
+/** A job has completed, but its result is omitted or no longer stored. Uncaught, it fails the reading job without a retry. */
+export class ResultLost extends QuorateError {}
 
 /** Throw this in a worker's function to end the job as failed, without another attempt. */
 export class Refuse extends Error {}
@@ -135,7 +143,9 @@ export class Retry extends Error {
 }
 
 // Minifiers rename classes, and programs compare `error.name`.
-const CLASSES = { QuorateError, Unreachable, OutcomeUnknown, ApiError, ChildFailed, JobEnded, Refuse, Retry, StepFailed, Suspended, WaitTimedOut };
+const CLASSES = {
+  QuorateError, Unreachable, OutcomeUnknown, ApiError, ChildFailed, JobEnded, Refuse, ResultLost, Retry, StepFailed, Suspended, WaitTimedOut,
+};
 for (const [value, type] of Object.entries(CLASSES)) {
   Object.defineProperty(type, "name", { value });
 }

@@ -8,6 +8,9 @@ const ATTEMPTS_UNLIMITED = 2 ** 32 - 1;
 /** The ends of attempts that count as failures, each with the text for an attempt without an error. */
 const FAILED_ENDS: Record<string, string | undefined> = { failed: "no error was given", expired: "its lease expired", worker_down: "its worker died" };
 
+/** The reason with which a workflow is released for a step's backoff. */
+const STEP_FAILURE = /^step .+ failed: /;
+
 /** The failed attempts that one wait has seen. */
 export class FailedAttempts {
   readonly #warn: WarningHandler;
@@ -18,7 +21,7 @@ export class FailedAttempts {
     this.#warn = warn;
   }
 
-  /** Warns of each failed attempt that is new. */
+  /** Warns of each new failed attempt of the job or of a step. */
   report(job: Job): void {
     const limit = Number(job.raw["max_attempts"]);
     const ofLimit = limit < ATTEMPTS_UNLIMITED ? ` of ${limit}` : "";
@@ -28,7 +31,7 @@ export class FailedAttempts {
       this.#lastToken = token;
 
       const next = attempt === job.attempts?.at(-1) ? nextAttemptOf(job) : "the next attempt has started";
-      const message = `job ${job.id}: attempt ${attempt.attempt}${ofLimit} failed: ${errorLineOf(attempt)}; ${next}`;
+      const message = `job ${job.id}: ${describe(attempt, ofLimit)}; ${next}`;
       this.#warn(message, fieldsOf({ ...job, attempt: attempt.attempt }));
     }
   }
@@ -37,16 +40,21 @@ export class FailedAttempts {
 /** The part of a timeout's message that names the last failed attempt. It is empty if none has failed. */
 export function lastFailureOf(job: Job): string {
   const attempt = failedAttemptsOf(job).at(-1);
-  return attempt === undefined ? "" : `; attempt ${attempt.attempt} failed: ${errorLineOf(attempt)}`;
+  return attempt === undefined ? "" : `; ${describe(attempt)}`;
 }
 
 function failedAttemptsOf({ attempts = [] }: Job): Attempt[] {
-  return attempts.filter(({ end = "" }) => FAILED_ENDS[end] !== undefined);
+  return attempts.filter(({ end = "", reason = "" }) => FAILED_ENDS[end] !== undefined || STEP_FAILURE.test(reason));
 }
 
-function errorLineOf({ error = "", end = "" }: Attempt): string {
-  const [line = ""] = error.trim().split("\n", 1);
-  return line === "" ? (FAILED_ENDS[end] ?? end) : line;
+function describe({ attempt, end = "", error = "", reason = "" }: Attempt, ofLimit = ""): string {
+  const fallback = FAILED_ENDS[end];
+  if (fallback === undefined) return firstLineOf(reason);
+  return `attempt ${attempt}${ofLimit} failed: ${firstLineOf(error) || fallback}`;
+}
+
+function firstLineOf(text: string): string {
+  return text.trim().split("\n", 1)[0] ?? "";
 }
 
 function nextAttemptOf({ state, raw }: Job): string {

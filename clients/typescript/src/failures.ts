@@ -1,6 +1,6 @@
 // What a job's record says of an error.
 
-import { ChildFailed, Refuse, Retry, StepFailed, type PauseOptions } from "./errors.js";
+import { ChildFailed, Refuse, ResultLost, Retry, StepFailed, type PauseOptions } from "./errors.js";
 import { textOf } from "./json.js";
 
 /** How much of an error is reported, characters, and how much of that is one message. */
@@ -28,10 +28,15 @@ export interface Failure extends PauseOptions {
   thrown?: unknown;
 }
 
+/** Whether a retry can't help. */
+export function isFinalError(thrown: unknown): thrown is Error {
+  return thrown instanceof Refuse || thrown instanceof ResultLost;
+}
+
 export function failureOf(thrown: unknown): Failure {
   const steps = stepFailuresIn(thrown, false);
   if (steps.length > 0) return { thrown, error: plain(steps.map(lineOf).join("\n")), retry: false };
-  if (thrown instanceof Refuse) return { thrown, error: plain(thrown.message), retry: false };
+  if (isFinalError(thrown)) return { thrown, error: plain(thrown.message), retry: false };
   if (thrown instanceof Retry) return { thrown, error: plain(thrown.message), retryInMs: thrown.afterMs, pauseShareMs: thrown.pauseShareMs };
   return { thrown, error: described(thrown) };
 }

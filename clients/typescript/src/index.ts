@@ -12,7 +12,9 @@ export type { Dependency, ReleaseOptions, Why } from "./claimed.js";
 export type { ClaimOptions } from "./claims.js";
 export { Client } from "./client.js";
 export type { BulkOptions, ClientOptions, ListOptions, RetryOptions } from "./client.js";
-export { ApiError, ChildFailed, JobEnded, OutcomeUnknown, QuorateError, Refuse, Retry, StepFailed, Suspended, Unreachable, WaitTimedOut } from "./errors.js";
+export {
+  ApiError, ChildFailed, JobEnded, OutcomeUnknown, QuorateError, Refuse, ResultLost, Retry, StepFailed, Suspended, Unreachable, WaitTimedOut,
+} from "./errors.js";
 export type { PauseOptions } from "./errors.js";
 export type { ErrorGroup, JobFilter } from "./filters.js";
 export type { InlineOptions } from "./inline.js";

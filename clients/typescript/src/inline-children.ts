@@ -3,7 +3,6 @@
 import type { Row, SetValue } from "./children.js";
 import { ApiError } from "./errors.js";
 import { hasEnded, type ChildState, type Json, type RawJob } from "./jobs.js";
-import { NOTE } from "./results.js";
 
 /** The fields of `POST /work/children`. */
 export interface Page {
@@ -47,11 +46,15 @@ export class InlineSet {
   read(query: URLSearchParams): Record<string, unknown> {
     const rows = this.jobs.map((job, index): Row => ({
       index, work_id: job.work_id, state: stateOf(job), result: (job["result"] ?? null) as Json,
-      error: job.state === "failed" ? (job["error"] as string) : null, omitted: false,
-      as_text: typeof job["result"] === "string" && NOTE in Object(job["progress"]),
+      error: job.state === "failed" ? (job["error"] as string) : null, ...omissionOf(job, index),
     }));
     return { counts: this.value, items: rows.filter(({ state }) => query.get("state")?.split(",").includes(state) ?? true), next: null };
   }
+}
+
+function omissionOf(job: RawJob, index: number): Pick<Row, "omitted" | "omitted_reason"> {
+  const reason = job["result_omitted"] as string | undefined;
+  return reason === undefined ? { omitted: false } : { omitted: true, omitted_reason: `the result of child ${index} is omitted: ${reason}` };
 }
 
 function stateOf({ state }: RawJob): ChildState {

@@ -20,7 +20,8 @@ export class InlineRuns implements ReplayCheck {
 
   returned(calls: number, result: unknown): boolean {
     const isFirst = this.#events.length === calls;
-    this.called(calls, `result ${String(resultOf(result).json)}`);
+    const { json, flaw } = resultOf(result);
+    this.called(calls, flaw === undefined ? `result ${String(json)}` : `result${flaw}`);
     return isFirst;
   }
 }

@@ -120,9 +120,8 @@ export class InlineClient extends Client {
     return super.wait(id, options);
   }
 
-  override call(_: string, path: string, given: Record<string, unknown> = {}): Promise<Record<string, unknown>> {
-    if (path === "/work/children") return this.#addChildren(copyOf(given) as unknown as Page);
-    const body = path === "/work/heartbeat" ? ((given["items"] as Record<string, unknown>[])[0] ?? {}) : given;
+  override call(_: string, path: string, body: Record<string, unknown> = {}): Promise<Record<string, unknown>> {
+    if (path === "/work/children") return this.#addChildren(copyOf(body) as unknown as Page);
     const asked = decodeURIComponent(/^\/work\/(?:get|saved|children)\/([^?]*)/.exec(path)?.[1] ?? "");
     const job = this.#jobs.get((body["work_id"] as string | undefined) ?? asked);
     const query = new URLSearchParams(path.split("?")[1]);
@@ -141,16 +140,15 @@ export class InlineClient extends Client {
       job.state = body["retry"] === false || job.attempt >= job.max_attempts ? "failed" : "pending";
       job["error"] = body["error"];
     }
-    if ("progress" in body) job["progress"] = body["progress"];
     // A wait must let the timers and I/O of the job run.
     if (path.includes("wait_ms") && !hasEnded(job.state)) return new Promise((resolve) => setTimeout(resolve, 1, copyOf(job)));
     return Promise.resolve(copyOf(job));
   }
 
   override async settle(body: string): Promise<void> {
-    const { work_id: id, result, then = [] } = JSON.parse(body) as { work_id: string; result?: unknown; then?: RawJob[] };
+    const { work_id: id, result, result_omitted, then = [] } = JSON.parse(body) as RawJob & { then?: RawJob[] };
     const { fresh } = this.#store(then);
-    Object.assign(this.#jobs.get(id) ?? {}, { state: "completed", result });
+    Object.assign(this.#jobs.get(id) ?? {}, { state: "completed", result, result_omitted });
     this.#saved.delete(id);
     if (fresh.length > 0 || this.#blocked.size > 0) await this.#runAll(fresh);
   }
@@ -268,7 +266,7 @@ export class InlineClient extends Client {
   }
 
   async #run(job: InlineJob, chain: Chain, depth: number): Promise<void> {
-    const dependencies = dependenciesOf(job).map((id) => this.#jobs.get(id));
+    const dependencies = dependenciesOf(job).map((id) => this.#jobs.get(id) as InlineJob);
     job.state = this.#stateByDependencies(job);
     if (job.state === "blocked") this.#blocked.set(job, depth);
     if (job.state === "failed") job["error"] = "a dependency has failed";
@@ -287,7 +285,7 @@ export class InlineClient extends Client {
         return;
       }
       job.attempt += 1;
-      const claimed = new Claimed(this, copyOf({ ...job, dependencies }));
+      const claimed = new Claimed(this, copyOf({ ...job, dependencies: dependencies.map(asDependency) }));
       await claimed.do(() => this.#inTime(claimed, job)).catch(onError);
 
       const stop = this.#saved.get(job.work_id)?.path.stop;
@@ -326,7 +324,12 @@ export class InlineClient extends Client {
 /** What a repeated add must match: the job without its trace context, and without what its runs have changed. */
 function contentOf(job: InlineJob): string {
   const tags = Object.fromEntries(ordinaryTags((job["tags"] ?? {}) as Record<string, unknown>));
-  return sortedJson({ ...job, tags, depends_on: dependenciesOf(job).toSorted(), state: 0, attempt: 0, progress: 0, result: 0, error: 0 });
+  return sortedJson({ ...job, tags, depends_on: dependenciesOf(job).toSorted(), state: 0, attempt: 0, result: 0, result_omitted: 0, error: 0 });
+}
+
+/** A job as a claim lists it among the dependencies. */
+function asDependency({ work_id: id, state, result, result_omitted: reason }: InlineJob): RawJob {
+  return { work_id: id, state, ...(reason === undefined ? { result } : { omitted: true, omitted_reason: reason }) };
 }
 
 function dependenciesOf(job: RawJob): string[] {

@@ -48,7 +48,7 @@ export interface JobOptions {
   retryForMs?: number;
   /** How long it waits after a failed attempt. */
   backoff?: Backoff;
-  /** It expires unless it is claimed within this time after the add. A delay counts too. */
+  /** It expires unless it is claimed within this time after the add. It must be longer than the delay. */
   expiresInMs?: number;
   /** Jobs, or their ids, that must complete first. */
   dependsOn?: Iterable<string | { id: string }>;
@@ -98,11 +98,11 @@ export interface ChildOutcome<Result = Json> {
   /** The job's id; `null` if a shortage has evicted the outcome. */
   id: string | null;
   state: ChildState;
-  /** `null` unless it has completed. Reading it throws if the result is `omitted`, or was truncated. */
+  /** `null` unless it has completed. Reading it throws if the result is `omitted`. */
   readonly result: Result | null;
   /** The first 256 bytes of its error. */
   error: string | null;
-  /** Whether the servers no longer have its result. */
+  /** Whether the servers don't have its result. */
   omitted: boolean;
 }
 
@@ -120,6 +120,8 @@ export interface Job {
   progress?: Json;
   /** What it produced. */
   result?: Json;
+  /** Why it has completed without its result, for example because that was too large. */
+  resultOmitted?: string;
   /** The last error of any attempt. A job that completed after a retry has one too, so check `state`. */
   error?: string;
   tags: Record<string, string>;
@@ -210,7 +212,12 @@ export function asGiven(body: Record<string, unknown>): { payload?: unknown } & 
 
 /** Reads a job of the HTTP API. */
 export function jobOf(raw: RawJob): Job {
-  const { work_id: id, work_type: type, dead_letter_of: source, waiting_for: waitingFor, ...rest } = raw;
+  const { work_id: id, work_type: type, dead_letter_of: source, waiting_for: waitingFor, result_omitted: omitted, ...rest } = raw;
+  if (typeof omitted === "string") {
+    rest["resultOmitted"] = omitted;
+    // An older worker may have stored a substitute.
+    delete rest["result"];
+  }
   if (typeof source === "string") rest["deadLetterOf"] = source;
   if (typeof waitingFor === "string") rest["waitingFor"] = waitingFor;
   if (rest["saved"]) rest["saved"] = summaryOf(rest["saved"]);
@@ -223,6 +230,6 @@ export function hasEnded(state: string | undefined): boolean {
 }
 
 /** Whether a job's work was done. Deleting a moved dead letter also completes it, but without a result. */
-export function hasSucceeded({ state, deadLetterOf, result = null }: Job): boolean {
-  return state === "completed" && (deadLetterOf === undefined || result !== null);
+export function hasSucceeded({ state, deadLetterOf, result = null, resultOmitted }: Job): boolean {
+  return state === "completed" && (deadLetterOf === undefined || result !== null || resultOmitted !== undefined);
 }

@@ -9,6 +9,8 @@ export type Json = null | boolean | number | string | Json[] | { [key: string]: 
 export const RESULT_MAX = 256 * 1024;
 /** The most levels of arrays and objects in a result: a server reads 128, some of them around it. */
 const RESULT_LEVELS_MAX = 120;
+/** How the flaw of a value begins whose getter or `toJSON` throws. */
+export const UNREADABLE = " can't be read";
 const HALF = " has half of a surrogate pair";
 
 /**
@@ -105,35 +107,19 @@ function hasOwnJson(value: unknown): value is { toJSON: (key: string) => unknown
   return typeof (value as { toJSON?: unknown } | undefined)?.toJSON === "function";
 }
 
-/**
- * A job's result as JSON. The work is done, so that what JSON doesn't have, or a server doesn't take, becomes a text; then `flaw`
- * says why.
- */
-export function resultOf(result: unknown, bytesMax = RESULT_MAX): { json: string | undefined; flaw?: string } {
-  if (result === undefined) return { json: undefined };
-  let [text, flaw]: [string | undefined, string | undefined] = [undefined, undefined];
+/** A result or a saved value as JSON, or the `flaw` that prevents that. `bytes` is the size of a value that is too large. */
+export function resultOf(result: unknown): { json?: string; flaw?: string; bytes?: number } {
+  if (result === undefined) return {};
   try {
-    flaw = flawOf(result, RESULT_LEVELS_MAX);
-    if (flaw === undefined) {
-      const json = JSON.stringify(result);
-      const bytes = json.length * 3 <= bytesMax ? 0 : new TextEncoder().encode(json).length;
-      if (bytes <= bytesMax) return { json };
-      flaw = ` has ${bytes} bytes, more than ${bytesMax}`;
-      text = typeof result === "string" ? result : json;
-    }
-  } catch (error) {
-    flaw = ` can't be read: ${textOf(error)}`;
-  }
-  return { json: cut(text ?? textOf(result)), flaw };
-}
+    const flaw = flawOf(result, RESULT_LEVELS_MAX);
+    if (flaw !== undefined) return { flaw };
 
-/** A text as JSON, without its end if it is too large. */
-function cut(text: string): string {
-  let json = JSON.stringify(text.toWellFormed());
-  for (let kept = RESULT_MAX; json.length > RESULT_MAX || new TextEncoder().encode(json).length > RESULT_MAX; kept *= 0.8) {
-    json = JSON.stringify(`${text.slice(0, kept)}… (cut: ${text.length} characters)`.toWellFormed());
+    const json = JSON.stringify(result);
+    const bytes = json.length * 3 <= RESULT_MAX ? 0 : new TextEncoder().encode(json).length;
+    return bytes <= RESULT_MAX ? { json } : { flaw: ` has ${bytes} bytes, more than ${RESULT_MAX}`, bytes };
+  } catch (error) {
+    return { flaw: `${UNREADABLE}: ${textOf(error)}` };
   }
-  return json;
 }
 
 /** Anything as a text for people. */

@@ -41,9 +41,6 @@ const OTHER_NAMES: Record<string, string> = {
   ratePerSecond: "limiter ratelimit rate",
 };
 
-/** Of those, the names that a program's own settings often have. They may be unrelated, so they only warn. */
-const COMMON_NAMES = "host hostname port url baseurl server token password apikey batch tasks".split(" ");
-
 /** The values of options that differ from their counterparts. */
 const VALUES: Record<string, string> = {
   addresses: 'Quorate servers, such as "http://127.0.0.1:8770"',
@@ -56,8 +53,8 @@ const VALUES: Record<string, string> = {
   cron: 'such as "0 3 * * *"; for an interval, use everyMs',
 };
 
-/** Options of BullMQ and Celery that are set elsewhere here. Without them, jobs would run wrongly. */
-const MOVED: Record<string, string> = {
+/** Advice for options that belong to another call, or that Quorate doesn't need. The first match counts. */
+const ADVICE: Record<string, string> = {
   "connection redis broker brokerurl": "set QUEUE_ADDR, or pass `addresses` to `new App` or `new Client`; a Worker takes that client as `client`",
   "limiter ratelimit": "limit the queue: `client.setQueue(name, { ratePerSecond })`",
   "defaultjoboptions attempts maxretries": "pass job options to each task: `app.task(name, fn, { maxAttempts: 5 })`",
@@ -65,10 +62,6 @@ const MOVED: Record<string, string> = {
   "repeat": "pass `cron` or `everyMs` to `app.task` or `client.setSchedule`",
   "data args kwargs": "pass the input as the first argument of `add`, or as `payload` in a batch or a schedule",
   "opts": "put the options beside the payload: `{ payload, delayMs }`",
-};
-
-/** Advice for names that may be harmless, such as in an object of settings that several calls share. */
-const ADVICE: Record<string, string> = {
   "addresses accesstoken cafile patiencems nodeid": "pass it to `new App` or `new Client`; a Worker takes that client as `client`",
   "timeoutms": "to limit jobs, set `runMaxMs` on the task; to limit requests, pass it to `new App` or `new Client`",
   "concurrency drainms burst": "pass it to `app.run` or `new Worker`",
@@ -87,7 +80,7 @@ const ADVICE: Record<string, string> = {
 /** The options of a call, with their types. Values of type `any` are checked where they are used. */
 export type OptionTypes<Options = Record<string, unknown>> = Record<keyof Options, "boolean" | "function" | "any">;
 
-/** Throws for a misspelled option, or another library's name for one. Other problems only warn. */
+/** Throws for an unknown option, and warns of a value of the wrong type. */
 export function checkOptions(options: unknown, types: OptionTypes, what: string, warn?: WarningHandler): void {
   if (options == null) return;
   if (typeof options !== "object") {
@@ -95,31 +88,25 @@ export function checkOptions(options: unknown, types: OptionTypes, what: string,
     return;
   }
   for (const name of Object.keys(options)) {
-    // The getter of an unrelated setting may throw.
-    const isUnread = !Object.hasOwn(types, name) && Object.getOwnPropertyDescriptor(options, name)?.get !== undefined;
-    const value: unknown = isUnread || Reflect.get(options, name);
-    if (value == null) continue;
-    if (!Object.hasOwn(types, name)) {
-      const { message, isMistake, meant = "" } = unknownOption(name, Object.keys(types), what);
-      if (isMistake && Reflect.get(options, meant) === undefined) throw new TypeError(message);
-      warnOnce(message, warn);
-    } else if (types[name] !== "any" && typeof value !== types[name]) {
+    const value: unknown = Reflect.get(options, name);
+    if (value === undefined) continue;
+    if (!Object.hasOwn(types, name)) throw unknownOption(name, Object.keys(types), what);
+    if (value !== null && types[name] !== "any" && typeof value !== types[name]) {
       warnOnce(`the option ${name} for ${what} must be of type ${String(types[name])}, not ${typeof value}`, warn);
     }
   }
 }
 
-/** The message for an unknown option, and whether the caller clearly meant something that Quorate supports. */
-export function unknownOption(name: string, known: string[], what: string): { message: string; isMistake: boolean; meant: string | undefined } {
-  const [plain, stem] = [normalized(name), stemOf(name)];
-  const find = (table: Record<string, string>): string | undefined => Object.entries(table).find(([names]) => names.split(" ").includes(plain))?.[1];
+/** The error for an unknown option. It names the nearest valid option, if there is one. */
+export function unknownOption(name: string, known: string[], what: string, note = ""): TypeError {
+  const stem = stemOf(name);
   const meant = known.find((option) => stemOf(option) === stem)
     ?? Object.entries(OTHER_NAMES).find(([option, names]) => known.includes(option) && names.split(" ").includes(stem))?.[0]
     ?? closest(name, known, stemOf) ?? closest(name, known);
   const value = meant?.endsWith("Ms") ? "milliseconds" : VALUES[meant ?? ""];
-  const fix = meant === undefined ? find(MOVED) : `use ${meant}${value ? ` (${value})` : ""}`;
-  const advice = fix ?? find(ADVICE) ?? `the options are ${known.join(", ")}`;
-  return { message: `unknown option "${name}" for ${what}; ${advice}`, isMistake: fix !== undefined && !COMMON_NAMES.includes(plain), meant };
+  const listed = Object.entries(ADVICE).find(([names]) => names.split(" ").includes(normalized(name)))?.[1];
+  const advice = meant === undefined ? (listed ?? `the options are ${known.join(", ")}`) : `use ${meant}${value ? ` (${value})` : ""}`;
+  return new TypeError(`unknown option "${name}" for ${what}; ${advice}${note}`);
 }
 
 /** The candidate that differs from a name by one typo, or by two if the name is long. */

@@ -13,7 +13,7 @@ export function toApiFields(options: object, names: Record<string, string>, what
   for (const [option, value] of Object.entries(options) as [string, unknown][]) {
     if (value === undefined) continue;
     const name = names[option];
-    if (name === undefined) throw new TypeError(unknownOption(option, Object.keys(names), what).message + advice);
+    if (name === undefined) throw unknownOption(option, Object.keys(names), what, advice);
     if (!isDate(value)) body[name] = checkedJson(option, value);
     else if (option.endsWith("Ms")) throw new TypeError(`${option} must be a duration in milliseconds, not a Date`);
     else body[name] = msOf(option, value);

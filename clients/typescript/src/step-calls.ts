@@ -133,5 +133,5 @@ function deadlineOf(ms: unknown, demand: string): number {
 function checkKeys(method: string, options: unknown, known: string[]): void {
   if (typeof options !== "object" || options === null) throw new TypeError(`the options of ${method} must be an object: \`{ ${known.join(", ")} }\``);
   const unknown = Object.keys(options).find((key) => !known.includes(key));
-  if (unknown !== undefined) throw new TypeError(unknownOption(unknown, known, method).message);
+  if (unknown !== undefined) throw unknownOption(unknown, known, method);
 }

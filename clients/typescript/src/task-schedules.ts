@@ -2,7 +2,8 @@
 
 import type { Client } from "./client.js";
 import { ApiError, OutcomeUnknown, Unreachable } from "./errors.js";
-import type { Schedule, ScheduleOptions } from "./schedules.js";
+import type { ScheduleOptions } from "./schedules.js";
+import { durationOf } from "./validation.js";
 
 /** The pause before a call is repeated that no server took, ms. */
 const RETRY_DELAY = 1000;
@@ -21,37 +22,48 @@ export interface SchedulingWorker {
   isRunning: () => boolean;
 }
 
-/** Sets the schedules of tasks, by their types, and warns of all that may surprise. Throws if the servers refuse one as wrong. */
-export async function setSchedules(tasks: ReadonlyMap<string, TaskSchedule>, schedulingWorker: SchedulingWorker): Promise<void> {
-  const { client, warn } = schedulingWorker;
+/** Sets the schedules of tasks, by their types, and warns of leftover schedules. Throws if one can't be set. */
+export async function setSchedules(tasks: ReadonlyMap<string, TaskSchedule>, worker: SchedulingWorker): Promise<void> {
+  for (const [type, { schedule }] of tasks) {
+    if (schedule !== undefined) await setSchedule(type, schedule, worker);
+  }
+  await warnOfLeftovers(tasks, worker);
+}
+
+async function setSchedule(type: string, schedule: ScheduleOptions, worker: SchedulingWorker): Promise<void> {
+  const { client } = worker;
+  const failure = `can't set the schedule of the task ${type}`;
+  try {
+    await withRetries(worker, () => client.setSchedule(type, schedule), `${failure}, retrying`);
+  } catch (error) {
+    if (!(error instanceof ApiError)) throw error;
+    const { message, code, retryable, applied, details } = error;
+    if (code === "forbidden" && (await isAlreadySet(type, schedule, worker))) return;
+    throw new ApiError({ error: `${failure}: ${message}`, code, retryable, applied, details });
+  }
+}
+
+/** Whether somebody else has set the schedule, with this queue, type and times. */
+async function isAlreadySet(type: string, wanted: ScheduleOptions, worker: SchedulingWorker): Promise<boolean> {
+  const found = await withRetries(worker, () => worker.client.schedule(type)).catch(() => undefined);
+  return found !== undefined && essenceOf(found) === essenceOf(wanted);
+}
+
+/** The queue, type and times of a schedule, as a text for comparisons. */
+function essenceOf({ job, cron, timeZone, everyMs }: ScheduleOptions): string {
+  const times = cron == null ? [durationOf(everyMs)] : [cron.trim().split(/\s+/), timeZone ?? "UTC"];
+  return JSON.stringify([job?.queue ?? "default", job?.type ?? "default", times]);
+}
+
+async function warnOfLeftovers(tasks: ReadonlyMap<string, TaskSchedule>, worker: SchedulingWorker): Promise<void> {
   // A worker may lack the right to read, and the claims report whatever else is wrong.
-  const present = await withRetries(schedulingWorker, () => client.schedules()).catch(() => undefined);
+  const present = await withRetries(worker, () => worker.client.schedules()).catch(() => undefined);
   const queues = new Set(Array.from(tasks.values(), ({ queue }) => queue));
   for (const { name, job } of present ?? []) {
     if (name !== job.type || !queues.has(job.queue ?? "default") || tasks.get(name)?.schedule !== undefined) continue;
     const advice = `Unless it belongs to another program, delete it: queue schedule delete ${name}`;
-    warn(`warning: the schedule ${name} remains, but no task of this app defines it (\`cron\`, \`everyMs\`). ${advice}`);
+    worker.warn(`warning: the schedule ${name} remains, but no task of this app defines it (\`cron\`, \`everyMs\`). ${advice}`);
   }
-  for (const [type, { queue, schedule }] of tasks) {
-    if (schedule === undefined) continue;
-    const before = present?.find(({ name }) => name === type);
-    try {
-      const set = await withRetries(schedulingWorker, () => client.setSchedule(type, schedule), `can't set the schedule of ${type}, retrying`);
-      if (set === undefined || before === undefined || jobsOf(before) === jobsOf(set)) continue;
-      const advice = "If another app set it, rename one of the two tasks";
-      warn(`warning: the schedule ${type} added ${jobsOf(before)}, and now adds its jobs to ${queue} for this app. ${advice}`);
-    } catch (error) {
-      if (!(error instanceof ApiError && error.code === "forbidden")) throw error;
-      const outcome = before === undefined ? "isn't scheduled" : "keeps its existing schedule";
-      const lack = "scope" in error.details ? "the scope `manage`" : "a token for all queues";
-      const then = present === undefined ? "is scheduled only if the schedule already exists" : outcome;
-      warn(`warning: the schedule ${type} can't be set without ${lack}, so the task ${then}: ${error.message}`);
-    }
-  }
-}
-
-function jobsOf({ job }: Schedule): string {
-  return `jobs of the type ${job.type ?? "default"} to the queue ${job.queue ?? "default"}`;
 }
 
 /** Repeats a call while it may still succeed. Returns `undefined` once the worker has ended. */

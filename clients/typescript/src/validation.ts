@@ -35,6 +35,11 @@ export function msOf(text: string): number {
   return Math.floor(terms.reduce((sum, [, count, unit]) => sum + Number(count) * Number(UNITS.find(([name]) => name.test(unit ?? ""))?.[1]), 1e-7));
 }
 
+/** The ms of a duration that is a number or a text; `NaN` if it is absent. */
+export function durationOf(value: unknown): number {
+  return typeof value === "string" ? msOf(value) : Number(value ?? NaN);
+}
+
 function duration(min: number, max = CENTURY): Rule {
   const [wanted, isValid] = integer(min, max);
   return [wanted, (value) => isValid(typeof value === "string" ? msOf(value) : value)];
@@ -99,6 +104,10 @@ export function validate({ payload, ...job }: RawJob, isKnown: (id: string) => b
   if (!isTextWithin(JSON.stringify(payload), PAYLOAD_BYTES_MAX)) refuse("payload", "must have at most 1 MiB", "payload_too_large");
   if (!isWithinDepth(payload, PAYLOAD_DEPTH_MAX)) refuse("payload", `must be nested at most ${PAYLOAD_DEPTH_MAX} levels deep`);
   if (job["delay_ms"] != null && job["run_at_ms"] != null) refuse("run_at_ms", "can't be combined with `delay_ms`");
+  const delayMs = job["run_at_ms"] == null ? durationOf(job["delay_ms"]) : Number(job["run_at_ms"]) - Date.now();
+  if (durationOf(job["expires_in_ms"]) <= delayMs) {
+    refuse("expires_in_ms", "ends before the job is due, so it would never run. It counts from the enqueue, so add the delay to it");
+  }
   const dependencies = new Set(job["depends_on"] as string[] | undefined);
   if (job["unique"] != null) {
     const tags = Object.keys(job["tags"] ?? {});

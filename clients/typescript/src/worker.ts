@@ -168,7 +168,7 @@ export class Worker {
   run(): Promise<void>;
   async run(options?: object): Promise<void> {
     hasRun = true;
-    if (options?.constructor === Object) warnOnce("worker.run() ignores options; pass them to `new Worker` or `app.worker`", this.#warn);
+    if (options?.constructor === Object) throw new TypeError("worker.run() takes no options; pass them to `new Worker` or `app.worker`");
     let [hasStarted, cleanup]: [boolean, Promise<void>?] = [false];
     const cleanUp = (): Promise<void> => (cleanup ??= this.#cleanUp(hasStarted));
     const leave = platform.registerWorker({

@@ -3,7 +3,7 @@
 import { isChanged } from "./changed.js";
 import { ChildReader, type SetValue } from "./children.js";
 import { ApiError, QuorateError, Refuse, Retry, StepFailed, WaitTimedOut } from "./errors.js";
-import { described, stepErrorOf, stepFailuresIn, stepFailureText, type Failure } from "./failures.js";
+import { described, isFinalError, stepErrorOf, stepFailureText, stepFailuresIn, type Failure } from "./failures.js";
 import { resultOf } from "./json.js";
 import { PathGate } from "./proceed.js";
 import { keyOf, Replay, type WorkflowCall } from "./replay.js";
@@ -326,10 +326,7 @@ export class Workflow {
     if (differs && !isChanged(this.#changed, name)) throw this.#abort(this.#otherItems(name));
     if (differs) this.#host.warn(`has other jobs in ${name} than in an earlier run, and only the earlier ones have run`);
 
-    const onText = (index: number): never => {
-      throw this.#abort(new Refuse(`child ${index} of ${name} stored its result as text, because that wasn't JSON`));
-    };
-    const children = new ChildReader(name, read, { value, onText, mismatch: differs ? () => this.#abort(this.#otherItems(name)) : undefined });
+    const children = new ChildReader(name, read, { value, mismatch: differs ? () => this.#abort(this.#otherItems(name)) : undefined });
     if (allowFailures !== true) await children.check();
     return isCall ? (await children.results().next()).value : children;
   }
@@ -425,7 +422,7 @@ export class Workflow {
     const [host, scheduler] = [this.#host, this.#scheduler];
     host.checkHeld();
     const error = { ...stepErrorOf(thrown, host.masked), attempt, final: false };
-    const isFinal = attempt >= maxAttempts || thrown instanceof Refuse || scheduler.hasEnded;
+    const isFinal = attempt >= maxAttempts || isFinalError(thrown) || scheduler.hasEnded;
     const retry = thrown instanceof Retry ? thrown : undefined;
     const pauseShareMs = host.hasShare ? retry?.pauseShareMs : undefined;
     if (isFinal || !retry) host.warn(`failed on attempt ${attempt} of its step ${call.name}: ${host.masked(described(thrown))}`);

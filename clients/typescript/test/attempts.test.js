@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { App, Client, Worker } from "quorate";
+import { App, Client, Retry, Worker } from "quorate";
 
 import { startProgram } from "./program.js";
 import { until } from "./server.js";
@@ -76,6 +76,22 @@ test("a waiter warns once of each failed attempt, and its timeout names the last
   assert.equal(warnings.length, 2);
   assert.equal(warnings[0], `job ${added.id}: attempt 1 of 25 failed: down 1; the next attempt is due now`);
   assert.match(warnings[1], /attempt 2 of 25 failed: down 2; the next attempt is due in 3\d{3} s$/);
+});
+
+test("a waiter warns of a step's failed attempt", async (context) => {
+  const warnings = [];
+  const app = new App({ onWarning: (message) => warnings.push(message), onInfo() {} });
+  const charge = () => { throw new Retry("busy\nsecond line", HOUR); };
+  const added = await app.task("order", (_, job) => job.step("charge", charge), { queue: "steps", workflow: true }).add();
+  const worker = app.worker({ onWarning() {} });
+  const working = worker.run();
+  context.after(() => { worker.stop(); return working; });
+  await until("the step backs off", async () => (await client.get(added.id)).state === "scheduled");
+
+  warnings.length = 0;
+  await assert.rejects(added.wait({ timeoutMs: 1500 }), /still scheduled after 1.5 s; step charge failed: Retry: busy; see/);
+  assert.equal(warnings.length, 1);
+  assert.match(warnings[0], /: step charge failed: Retry: busy; the next attempt is due in 3\d{3} s$/);
 });
 
 test("inline, jobs and steps have 25 attempts without a backoff", { timeout: 30_000 }, async () => {

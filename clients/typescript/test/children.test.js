@@ -304,7 +304,7 @@ describe("on a server", { concurrency: 4 }, () => {
     assert.match(error, /result 0 of parts is missing: the job is outside the queues of this access token/);
   });
 
-  test("reading an omitted or truncated result throws", async (context) => {
+  test("reading a result that the set or the child has omitted throws", async (context) => {
     const intercept = async (verb, send, body) => {
       const response = await send();
       if (verb === "children" && !body) Object.assign(response.items[0], { result: null, omitted: true, omitted_reason: "a set keeps 256 MiB" });
@@ -314,9 +314,9 @@ describe("on a server", { concurrency: 4 }, () => {
     const text = app.task("text", (length) => "x".repeat(length));
     run();
     const batch = await app.client.startBatch([1, 300_000, 1].map((length) => text.job(length)));
-    await assert.rejects(all(batch.results(SOON)), /result of child 0 \(job \w+\) is omitted: a set keeps 256 MiB/);
-    const [omitted, cut, whole] = await all(batch.outcomes());
-    assert.throws(() => cut.result, /was truncated/);
+    await assert.rejects(all(batch.results(SOON)), { name: "ResultLost", message: /^job \w+: a set keeps 256 MiB$/ });
+    const [omitted, large, whole] = await all(batch.outcomes());
+    assert.throws(() => large.result, /is omitted: it has 300002 bytes/);
     assert.deepEqual([omitted.omitted, omitted.state, whole.result], [true, "completed", "x"]);
   });
 

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
 
-import { App, Refuse, StepFailed, Worker } from "quorate";
+import { App, Refuse, ResultLost, StepFailed, Worker } from "quorate";
 
 import { until } from "./server.js";
 import { client, shareServer } from "./shared.js";
@@ -138,19 +138,19 @@ describe("a workflow", () => {
     assert.deepEqual(done, []);
   });
 
-  test("fails at a result that was stored as text, but can catch a truncated one", async (context) => {
+  test("can catch an omitted result, and otherwise fails", async (context) => {
     const queue = `deploys-${queues++}`;
     const app = new App({ onWarning: () => undefined, onError: () => undefined, onInfo: () => undefined });
     const price = app.task("price", (isLarge) => (isLarge ? "x".repeat(400_000) : { total: 1n }), { queue });
     const order = app.task("order", async (_, job) => {
-      await job.call("large", price, true).catch((error) => (error instanceof Refuse ? null : raise(error)));
+      await job.call("large", price, true).catch((error) => (error instanceof ResultLost ? null : raise(error)));
       return job.call("price", price, false);
     }, { queue, workflow: true });
     const worker = app.worker();
     const working = worker.run();
     context.after(() => { worker.stop(); return working.then(() => app.client.close()); });
     const { error } = await (await order.add()).wait(SOON);
-    assert.match(error, /child 0 of price stored its result as text/);
+    assert.match(error, /^job \w+: the result of child 0 is omitted: result\.total is a bigint/);
   });
 
   test("keeps an error at a retry if a run has skipped the child that compensates it", async (context) => {

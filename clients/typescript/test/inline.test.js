@@ -25,6 +25,8 @@ test("inline refuses the same options as a server", async (context) => {
     ...each(["onDuplicate", "onDependencyFailure", "private", "dependsMin"], ["skip", "run", true, 1]),
     ...[{ tags: many(15) }, { tags: many(16) }, { tags: { unique: "b" } }, { tags: { unique: "a" } }].map((more) => ({ unique: "a", ...more })),
     { delayMs: 1, runAt: new Date() }, { runAt: new Date(8e15) }, { dependsOn: ["unknown"] }, { id: "own", dependsOn: ["own"] },
+    ...[1999, 2000, 2001, "2s", "3s"].map((expiresInMs) => ({ delayMs: 2000, expiresInMs })),
+    ...[60_000, 7_200_000].map((expiresInMs) => ({ runAt: new Date(Date.now() + 3_600_000), expiresInMs })),
     { payload: "x".repeat(1 << 20) },
   ];
   const codeOf = (job) => app.client.addBatch([job]).then(() => "added", (error) => error.code);

@@ -141,8 +141,8 @@ test("a server's errors and hints name options as the caller wrote them", async 
   await assert.rejects(client.setQueue("a", { maxLeased: "x" }), /`maxLeased`/);
   const warnings = [];
   const own = new Client({ onWarning: (line) => warnings.push(line) });
-  for (const n of [1, 2]) await own.add(n, { delayMs: 3000, expiresInMs: 2000 });
-  assert.deepEqual(warnings.map((line) => /expires before it is due.*`expiresInMs`/.test(line)), [true]);
+  for (const n of [1, 2]) await own.add(n, { runAt: new Date(1_800_000_000) });
+  assert.deepEqual(warnings.map((line) => /`runAt` looks like seconds/.test(line)), [true]);
 });
 
 test("adds behind unanswered requests don't wait for several timeouts", async (context) => {

@@ -21,10 +21,19 @@ const inJob = (use) => {
   return own.inline(() => own.task("own", (_, job) => use(job)).add());
 };
 
-test("a misspelling or another library's name throws with the right name", () => app.inline(async () => {
+test("an unknown option throws, with the right name if there is one", () => app.inline(async () => {
   const { client } = app;
   for (const [mistake, message] of [
     [() => new App({ address: "a" }), /"address" for new App; use addresses/],
+    [() => new App({ colour: 1, logs: true }), /"colour" for new App; the options are addresses/],
+    [() => new App({ addresses: "a", redis: {} }), /"redis"/],
+    [() => new App({ port: 3000 }), /"port" for new App; use addresses/],
+    [() => new App({ concurrency: 2 }), /pass it to `app.run`/],
+    [() => new Worker("a", work).run({ concurrency: 2 }), /takes no options/],
+    [() => app.task("a", work, { removeOnComplete: true }), /remove it/],
+    [() => app.task("a", work, { type: "b" }), /unknown option "type"/],
+    [() => send.add(1, { type: "other" }), /doesn't take the options type/],
+    [() => send(1, { delayMs: 1 }), /runs it now/],
     [() => new App({ timeout: 2 }), /use timeoutMs \(milliseconds\)/],
     [() => new App("mail", { connection: {} }), /only an object of options/],
     [() => new Client("http://127.0.0.1:1"), /addresses:/],
@@ -71,19 +80,12 @@ test("a claim with `most` throws with the right name", async () => {
 test("any other mistake is tolerated, and warns once", (context) => app.inline(async () => {
   const { mock } = context.mock.method(console, "warn", work);
   for (const [use, message] of [
-    [() => new App({ colour: 1, logs: true }).client, /"colour" for new App; the options are addresses/],
-    [() => new App({ addresses: "a", redis: {} }), /"redis"/],
-    [() => new App({ port: 3000 }), /"port" for new App; use addresses/],
-    [() => new Client({ get secret() { throw new Error("not set"); } }), /"secret"/],
     [() => new Worker("a", work).close?.(), /worker\.stop/],
     [() => app.client.addBulk?.([]), /addBatch/],
     [() => inJob((job) => { job.updateProgress ??= job.progress; job.updateProgress(1); }), /job\.progress/],
-    [() => new App({ concurrency: 2 }), /pass it to `app.run`/],
     [() => new App({ logs: "true" }), /must be of type boolean/],
     [() => new App().task("a", work, { timeZone: "UTC" }), /ignores timeZone without cron/],
-    [() => send.add(1, { type: "other" }), /ignores the options type/],
     [() => send.add(1, 5), /second argument/],
-    [() => send(1, { delayMs: 1 }), /runs it now/],
     [() => data.add({ to: "a" }), /\(data, job\)/],
     [() => { const running = app.run({ concurency: 1 }); running.on?.(); return assert.rejects(running); }, /onError/],
     [() => new Retry(5000), /a reason and a delay/],

@@ -5,7 +5,7 @@ import { after, before, test } from "node:test";
 
 import { Client, Refuse, Retry, Worker } from "quorate";
 
-import { startClosedServer } from "./server.js";
+import { startClosedServer, until } from "./server.js";
 
 let [server, client, worker, working] = [];
 const warnings = [];
@@ -38,23 +38,24 @@ const nested = (depth) => (depth === 0 ? [] : [nested(depth - 1)]);
 const circular = { name: "a" };
 circular.self = circular;
 
-test("a result that is no JSON is kept as a text, and the job is complete", async () => {
+test("a result that is no JSON is omitted, and the job is complete", async () => {
   const results = {
-    "a bigint": [12n, /^12$/],
-    "a circular object": [circular, /name: 'a', self: \[Circular/],
-    "a Map": [new Map([["a", 1]]), /'a' => 1/],
-    "NaN inside": [{ loss: NaN, model: "run-7.pt" }, /NaN.*run-7\.pt/],
-    "a function": [{ run() {} }, /Function: run/],
-    "many levels": [nested(200), /\[/],
-    "a large text": ["ä".repeat(200_000), /^ä+… \(cut: 200000 characters\)$/],
-    "a large object": [{ rows: Array(100_000).fill("a") }, /^\{"rows":\["a","a".*cut/],
-    "a broken toJSON": [{ toJSON() { throw new Error("no"); } }, /toJSON/],
+    "a bigint": [12n, /^result is a bigint/],
+    "a circular object": [circular, /^result\.self contains itself/],
+    "a Map": [new Map([["a", 1]]), /^result is a Map/],
+    "NaN inside": [{ loss: NaN, model: "run-7.pt" }, /^result\.loss is NaN, which JSON doesn't preserve\. Return plain JSON$/],
+    "a function": [{ run() {} }, /^result\.run is a function/],
+    "many levels": [nested(200), /is nested too deeply.*Return plain JSON$/],
+    "a large text": ["ä".repeat(200_000), /^it has 400002 bytes/],
+    "a large object": [{ rows: Array(100_000).fill("a") }, /^it has 400010 bytes/],
+    "a broken toJSON": [{ toJSON() { throw new Error("private"); } }, /^encoding it as JSON threw an error\. Return plain JSON$/],
   };
-  for (const [name, [result, text]] of Object.entries(results)) {
+  for (const [name, [result, reason]] of Object.entries(results)) {
     const job = await outcome(name, () => result);
-    assert.equal(job.state, "completed", name);
-    assert.match(job.result, text, name);
-    assert.match(warnings.pop(), /stores its result as a string/);
+    assert.deepEqual([job.state, job.raw.result ?? null], ["completed", null], name);
+    assert.match(job.resultOmitted, reason, name);
+    await until("the worker warns", () => warnings.length > 0);
+    assert.deepEqual(warnings.splice(0), [`the result of job ${job.id} is omitted: ${job.resultOmitted}`]);
   }
   assert.equal((await outcome("undefined", () => undefined)).result ?? null, null);
   assert.deepEqual((await outcome("a date", () => ({ at: new Date(0), none: undefined }))).result, { at: "1970-01-01T00:00:00.000Z" });

@@ -309,7 +309,7 @@ test("a failure waits for running steps, and starts no others", async (context) 
     job.step("slow", () => pause(50).then(() => ran.push("slow"))).then(() => job.step("next", () => ran.push(`next ${runs}`))),
     (async () => assert.ok(++runs > 1))(),
   ]), WORKFLOW);
-  await (await add("overlap")).result(IN_TIME);
+  assert.equal((await (await add("overlap")).wait(IN_TIME)).state, "completed");
   assert.deepEqual(ran, ["slow", "next 2"]);
 });
 

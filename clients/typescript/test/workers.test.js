@@ -5,13 +5,12 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { createServer } from "node:http";
-import { json } from "node:stream/consumers";
 import { after, before, describe, test } from "node:test";
-import { setTimeout as pause } from "node:timers/promises";
 
 import { App, Client, Unreachable } from "quorate";
 
-import { listen, startClosedServer, stopWorkers, until as untilWithin, withEnvironment } from "./server.js";
+import { startProgram } from "./program.js";
+import { listen, startClosedServer, until as untilWithin, withEnvironment } from "./server.js";
 
 let [server, client] = [];
 
@@ -163,28 +162,13 @@ test("a job doesn't see the context of an earlier one", async (context) => {
   assert.deepEqual(await Promise.all(jobs.map((job) => job.result())), Array(20).fill("nobody"));
 });
 
-test("a job fails that reads a result which was cut or changed", async (context) => {
+test("a task gets the results that don't fit into its claim", async (context) => {
   const app = new App({ onWarning() {} });
-  const results = { long: "a".repeat(300_000), date: { at: new Date(0) }, map: new Map(), large: "b".repeat(250_000) };
-  const make = app.task("make", (kind, job) => { job.progress({ done: 1 }); return results[kind]; }, { queue: "chains" });
+  const make = app.task("make", () => "b".repeat(250_000), { queue: "chains" });
   const sum = app.task("sum", (_, job) => job.dependencies.reduce((all, { result }) => all + (result?.length ?? 0), 0), { queue: "chains" });
-  const order = app.task("order", (_, job) => job.dependencies[0].state, { queue: "chains" });
-  const pass = app.task("pass", async (kind) => (await make.add(kind)).result(), { queue: "chains" });
-  const check = async () => {
-    for (const kind of ["long", "date", "map"]) {
-      const first = await make.add(kind);
-      await assert.rejects(async () => (await sum.add(0, { dependsOn: [first] })).result(), /couldn't store its result unchanged/, kind);
-      assert.equal(await (await order.add(0, { dependsOn: [first] })).result(), "completed");
-      assert.equal((await first.wait()).progress.done, 1);
-    }
-    await assert.rejects(async () => (await pass.add("date")).result(), /result\.at is a Date/);
-  };
-  context.mock.method(console, "warn", () => undefined);
-  await app.inline(check);
   work(context, app, { dependencies: true, concurrency: 2 });
-  await check();
   // One claim has 1 MiB of results. A job that didn't complete has none.
-  const [never, ...large] = await Promise.all([make.add("large", { delayMs: 600_000 }), ...numbers(5).map(() => make.add("large"))]);
+  const [never, ...large] = await Promise.all([make.add(0, { delayMs: 600_000 }), ...numbers(5).map(() => make.add(0))]);
   await client.cancel(never.id);
   assert.equal(await (await sum.add(0, { dependsOn: [never, ...large], onDependencyFailure: "run" })).result(), 1_250_000);
 });
@@ -213,79 +197,68 @@ test("a task fails whose input from another language would be changed", async (c
 test("a job is requeued uncounted if its dependencies can't be read", async (context) => {
   const app = new App({ onWarning() {} });
   const attempt = app.task("attempt", (_, job) => job.attempt, { queue: "unreadable" });
-  const job = await attempt.add(0, { dependsOn: [await attempt.add(0)] });
+  const large = app.task("large", () => "b".repeat(250_000), { queue: "unreadable" });
+  // Only the fifth result doesn't fit into the claim.
+  const job = await attempt.add(0, { dependsOn: await Promise.all(numbers(5).map(() => large.add())) });
   const get = context.mock.method(app.client, "get");
   get.mock.mockImplementationOnce(() => Promise.reject(new Unreachable("no server answers")));
   work(context, app, { dependencies: true });
   assert.deepEqual([await job.result(), get.mock.callCount()], [1, 2]);
 });
 
-test("a progress that is under way doesn't overwrite the note of a changed result", async (context) => {
-  const raw = { work_id: "noted", work_type: "dated", attempt: 1, lease_ms: 600_000, lease_expires_in_ms: 600_000 };
-  let [token, hasBegun, isUnderWay, stored, atEnd] = [0, false];
-  const slow = createServer(async (request, response) => {
-    const body = await json(request).catch(() => ({}));
-    const progress = body.items?.[0]?.progress;
-    // On a slow machine the job may be requeued before it begins.
-    if (request.url === "/work/claim_batch") return response.end(JSON.stringify({ items: hasBegun ? [] : [{ ...raw, token: ++token }] }));
-    if (request.url.startsWith("/work/complete")) atEnd ??= { isUnderWay, stored };
-    if (progress === "first") {
-      // A slow way. However long it takes, the job must not end meanwhile.
-      isUnderWay = true;
-      await pause(200);
-      isUnderWay = false;
-    }
-    stored = progress ?? stored;
-    return response.end(JSON.stringify({ items: [{ token, status: "extended" }] }));
-  });
-  const app = new App({ addresses: `127.0.0.1:${await listen(slow)}`, accessToken: "none", patienceMs: 20_000 });
-  app.task("dated", async (_, job) => {
-    hasBegun = true;
-    job.progress("first");
-    await until("the progress is under way", () => isUnderWay !== undefined);
-    return new Date(0);
-  });
-  work(context, app);
-  context.after(() => slow.close().closeAllConnections());
-  await until("the job has ended", () => atEnd);
-  assert.deepEqual([atEnd.isUnderWay, atEnd.stored["quorate.result"]?.change], [false, " is a Date"]);
-});
-
-/** Runs an app until it has warned of something. Returns all its warnings. */
-async function warningsOf(define, expected, settings) {
+/** Runs an app until its schedules are set and it has done the job that `define` returns. Returns its warnings. */
+async function runOnce(define, settings) {
   const warnings = [];
   const app = new App({ ...settings, onWarning: (told) => warnings.push(told) });
-  const ping = define(app);
-  const running = app.run();
+  const added = await client.addBatch([define(app).job()]);
   try {
-    await until("the worker warns", () => warnings.some((told) => expected.test(told)));
-    await (await ping.add()).result();
+    await app.run({ burst: true });
   } finally {
-    stopWorkers();
-    await running;
     await app.client.close();
   }
+  assert.equal((await client.get(added[0].id)).state, "completed");
   return warnings;
 }
 
-test("a worker names the schedules that it takes over or leaves behind", async () => {
+const periodic = (type, options) => (app) => app.task(type, () => 1, { queue: type, cron: "0 4 1 1 *", ...options });
+const tokenFor = (name, scope, ...more) => server.queue("token", "create", name, "--scope", scope, ...more, "-o", "plain");
+
+test("a worker names the schedules that it leaves behind", async () => {
   const set = (name, queue, type = name) => client.setSchedule(name, { cron: "0 3 1 1 *", job: { queue, type } });
-  await Promise.all([set("cleanup", "shop"), set("own", "blog"), set("plain", "blog"), set("deleted", "blog"), set("foreign", "shop"), set("manual", "blog", "plain")]);
-  const warnings = await warningsOf((app) => {
-    for (const type of ["own", "cleanup"]) app.task(type, () => 1, { queue: "blog", cron: "0 4 1 1 *" });
+  await Promise.all([set("own", "blog"), set("plain", "blog"), set("deleted", "blog"), set("foreign", "shop"), set("manual", "blog", "plain")]);
+  const warnings = await runOnce((app) => {
+    periodic("own", { queue: "blog" })(app);
     return app.task("plain", () => 1, { queue: "blog" });
-  }, /cleanup/);
-  assert.deepEqual(warnings.map((told) => /the schedule (\w+ \w+)/.exec(told)[1]), ["deleted remains", "plain remains", "cleanup added"]);
+  });
+  assert.deepEqual(warnings.map((told) => /the schedule (\w+ \w+)/.exec(told)[1]), ["deleted remains", "plain remains"]);
 });
 
-test("a worker with a token for `work` runs without its schedules", async () => {
-  const define = (app) => app.task("nightly", () => 1, { queue: "scoped", cron: "@yearly" });
-  await warningsOf(define, /nightly can't be set without the scope `manage`/, { accessToken: await server.createToken("scoped") });
-  assert.equal(await client.schedule("nightly"), undefined);
+test("a token for `work` sets a task's schedule, also if it is restricted to the task's queue", async () => {
+  for (const [type, ...more] of [["nightly"], ["weekly", "--queue", "weekly"]]) {
+    assert.deepEqual(await runOnce(periodic(type), { accessToken: await tokenFor(type, "work", ...more) }), []);
+    assert.equal((await client.schedule(type)).job.queue, type);
+  }
 });
 
-test("a worker with a token for some queues is told that it needs one for all", async () => {
-  const accessToken = await server.queue("token", "create", "some", "--scope", "work,manage", "--queue", "some", "-o", "plain");
-  const define = (app) => app.task("weekly", () => 1, { queue: "some", cron: "@yearly" });
-  assert.match((await warningsOf(define, /weekly can't be set/, { accessToken })).join(), /set without a token for all queues/);
+test("a worker exits with 1 if its task's schedule belongs to another queue", async (context) => {
+  await client.setSchedule("cleanup", { cron: "0 3 1 1 *", job: { queue: "shop", type: "cleanup" } });
+  const program = startProgram(context, `const app = new (require("quorate").App)();
+    app.task("cleanup", () => 1, { queue: "forum", cron: "@yearly" });
+    app.run();`);
+  assert.deepEqual(await program.ended, [1, null]);
+  assert.match(program.output, /can't set the schedule of the task cleanup: .*delete/i);
+  assert.equal((await client.schedule("cleanup")).job.queue, "shop");
+});
+
+test("a worker that may not set a schedule runs only if the same schedule exists", async () => {
+  const settings = { accessToken: await tokenFor("reader", "claim,read") };
+  const refusal = { code: "forbidden", message: /^can't set the schedule of the task preset: / };
+  await assert.rejects(runOnce(periodic("preset"), settings), refusal);
+
+  for (const times of [{ cron: "0 4 1 1 *" }, { cron: "@yearly", timeZone: "Europe/Berlin" }, { cron: undefined, everyMs: 8_640_000_000 }]) {
+    await client.setSchedule("preset", { ...times, job: { queue: "preset", type: "preset" } });
+    assert.deepEqual(await runOnce(periodic("preset", times), settings), []);
+    await assert.rejects(runOnce(periodic("preset", { ...times, queue: "elsewhere" }), settings), refusal);
+    await assert.rejects(runOnce(periodic("preset", { cron: "0 5 1 1 *" }), settings), refusal);
+  }
 });
