@@ -40,7 +40,7 @@ func newAccess(config Config) (*access, error) {
 			// The message leaves out the path, which may be a token in the wrong setting.
 			return nil, fmt.Errorf("quorate: can't read the access token's file (QUEUE_ACCESS_TOKEN_FILE): %w", pathErr.Err)
 		}
-		token = strings.TrimSpace(string(data))
+		token = tokenIn(data)
 	}
 	if (token != "" || a.file != "") && !isToken(token) {
 		return nil, errors.New("quorate: the access token is empty, truncated or contains spaces")
@@ -58,6 +58,11 @@ func newAccess(config Config) (*access, error) {
 	return a, nil
 }
 
+// tokenIn returns the token in a file's content. Editors on Windows may begin the file with a byte order mark.
+func tokenIn(data []byte) string {
+	return strings.TrimSpace(strings.TrimPrefix(string(data), "\uFEFF"))
+}
+
 func (a *access) token() string { return *a.current.Load() }
 
 // reload reads the token's file, and reports whether the token now differs from the rejected one.
@@ -65,7 +70,7 @@ func (a *access) reload(rejected string) bool {
 	// A pipe can't be read again.
 	if info, err := os.Stat(a.file); err == nil && info.Mode().IsRegular() {
 		data, _ := os.ReadFile(a.file)
-		if token := strings.TrimSpace(string(data)); isToken(token) {
+		if token := tokenIn(data); isToken(token) {
 			a.current.Store(&token)
 		}
 	}

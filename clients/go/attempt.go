@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"quorate.invalid/quorate/internal/encode"
 )
 
 const (
@@ -146,7 +148,7 @@ func (a *attempt) post(verb string, body fields) request {
 // run calls the handler and reports its outcome. It frees the slot that the claim has taken.
 func (a *attempt) run() {
 	p := a.pool
-	var result any
+	var result encodedResult
 	var unstarted fields
 	err := errors.New("the handler called runtime.Goexit")
 	defer func() {
@@ -172,13 +174,14 @@ func (a *attempt) run() {
 	}
 }
 
-func (a *attempt) handle(handle handler) (result any, err error) {
+func (a *attempt) handle(handle handler) (result encodedResult, err error) {
+	var value any
 	job, wasCalled := a.job, false
 	next := func(ctx context.Context) (err error) {
 		defer recoverInto(&err)
 		wasCalled = true
 		if err = a.refuseReferences(); err == nil {
-			result, err = handle.run(ctx, &job)
+			value, err = handle.run(ctx, &job)
 		}
 		return err
 	}
@@ -189,14 +192,12 @@ func (a *attempt) handle(handle handler) (result any, err error) {
 	defer recoverInto(&err)
 	if err = next(a.ctx); err != nil {
 		_ = err.Error() // A nil pointer in the interface panics here instead of in the worker.
-		return nil, err
+		return result, err
 	}
 	if !wasCalled {
-		return nil, errors.New("a middleware returned nil without calling the handler")
+		return result, errors.New("a middleware returned nil without calling the handler")
 	}
-	if result, err = marshal(result); err != nil {
-		return nil, refusef("can't encode the result: %w", err)
-	}
+	result.data, result.omitted = encode.Result(value)
 	return result, nil
 }
 

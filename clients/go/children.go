@@ -79,7 +79,6 @@ type childRow struct {
 	Outcome[json.RawMessage]
 	WorkID  string `json:"work_id"`
 	Omitted bool
-	AsText  bool   `json:"as_text"`
 	Reason  string `json:"omitted_reason"`
 }
 
@@ -194,16 +193,11 @@ func (c *call) addChildren(specs []jobSpec, digest string, exists bool) error {
 // A restricted access token gets only the children in its queues.
 func (s *Children[R]) Outcomes() iter.Seq2[Outcome[R], error] {
 	return func(yield func(Outcome[R], error) bool) {
-		hasWarned := false
 		for row, err := range s.read("") {
 			outcome := Outcome[R]{Index: row.Index, ID: row.WorkID, State: row.State, Error: row.Error}
 			if err == nil && row.Omitted {
-				err = refusef("%w: child %d of %s: %s", ErrResultLost, row.Index, s.call.name, row.Reason)
+				err = refusef("%w: %s: %s", ErrResultLost, s.call.name, row.Reason)
 			} else if err == nil {
-				if row.AsText && !hasWarned {
-					hasWarned = true
-					s.call.logger().Warn("a child stored its result as text, because that wasn't JSON", "name", s.call.name, "index", row.Index)
-				}
 				if outcome.Result, err = decodeResult[R](row.WorkID, row.Result); err != nil {
 					err = Refuse(err) // It isn't a StepError, because the child has succeeded.
 				}

@@ -129,6 +129,8 @@ type JobStatus struct {
 	Progress  json.RawMessage   `json:"progress"`
 	Tags      map[string]string `json:"tags"`
 	DependsOn []string          `json:"depends_on"`
+	// ResultOmitted says why the job has completed without its result, for example because that was too large.
+	ResultOmitted string `json:"result_omitted"`
 	// Tombstone is true if the job's retention has ended, so that only its id and state are known.
 	Tombstone bool `json:"tombstone"`
 }
@@ -155,6 +157,9 @@ func (c *Client) get(ctx context.Context, id string, wait time.Duration) (*jobDe
 	var status jobDetails
 	if err := c.call(ctx, request{method: http.MethodGet, path: path, wait: wait}, &status); err != nil {
 		return nil, err
+	}
+	if status.ResultOmitted != "" {
+		status.Result = nil // An older worker may have stored a substitute.
 	}
 	return &status, nil
 }

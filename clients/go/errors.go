@@ -13,8 +13,9 @@ var (
 	ErrUnreachable = errors.New("quorate: can't reach a server")
 	// ErrOutcomeUnknown means that the call may have been applied. Repeating it with the same [ID] is safe.
 	ErrOutcomeUnknown = errors.New("quorate: the call may have been applied")
-	// ErrResultLost means that a job has completed, but its result was truncated, changed or is no longer stored.
-	ErrResultLost = errors.New("quorate: the result isn't stored whole")
+	// ErrResultLost means that a job has completed, but its result is omitted or no longer stored. If a handler returns
+	// it, its job fails without a retry.
+	ErrResultLost = errors.New("quorate: the result isn't stored")
 )
 
 // Reasons why a handler's context ends, as [context.Cause] returns them. At the job's [Timeout], the cause is
@@ -124,7 +125,7 @@ func verdictOf(err error) Verdict {
 		return *found
 	}
 	var step *StepError
-	return Verdict{final: errors.As(err, &step) || errors.Is(err, ErrWaitTimedOut)}
+	return Verdict{final: errors.As(err, &step) || errors.Is(err, ErrWaitTimedOut) || errors.Is(err, ErrResultLost)}
 }
 
 // describe returns an error's text, which is never empty.

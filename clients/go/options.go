@@ -77,7 +77,7 @@ func Lease(d time.Duration) Option { return func(s *jobSpec) { s.Lease = millis(
 // Timeout limits the time of each attempt. The handler's context has a deadline up to a second earlier.
 func Timeout(d time.Duration) Option { return func(s *jobSpec) { s.Timeout = millis(d) } }
 
-// ExpiresIn ends the job as expired unless a worker claims it within this time.
+// ExpiresIn ends the job as expired unless a worker claims it within this time after the add. It must end after the job is due.
 func ExpiresIn(d time.Duration) Option { return func(s *jobSpec) { s.ExpiresIn = max(millis(d), 1) } }
 
 // DependsOn blocks the job until these jobs have completed.
@@ -186,6 +186,7 @@ func (s *jobSpec) validate() error {
 	if s.Unique != "" {
 		tags++
 	}
+	delay := max(s.Delay, s.RunAt-time.Now().UnixMilli())
 	for _, rule := range []struct {
 		isBroken bool
 		text     string
@@ -202,6 +203,7 @@ func (s *jobSpec) validate() error {
 		{s.MaxAttempts != nil && (*s.MaxAttempts < 1 || *s.MaxAttempts > 1000), "MaxAttempts must be from 1 to 1000"},
 		{s.Lease != 0 && (s.Lease < 100 || s.Lease > millis(12*time.Hour)), "Lease must be from 100ms to 12h"},
 		{s.Timeout != 0 && s.Timeout < 100, "Timeout must be at least 100ms"},
+		{s.ExpiresIn != 0 && s.ExpiresIn <= delay, "ExpiresIn counts from the add, so it must end after Delay or RunAt"},
 		{len(s.DependsOn) > 1000 || slices.ContainsFunc(s.DependsOn, func(id string) bool { return !idPattern.MatchString(id) }),
 			"DependsOn must have at most 1000 ids of jobs"},
 		{!isKey(s.Group) || !isKey(s.Share), "Group and Share must have at most 4096 bytes, without control characters"},

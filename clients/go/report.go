@@ -13,16 +13,23 @@ const (
 	reasonStopping = "the worker was stopping"
 )
 
+// An encodedResult is a handler's result as JSON, or else the reason why it is omitted.
+type encodedResult struct {
+	data    json.RawMessage
+	omitted string
+}
+
 // A completion waits for the next complete_batch.
 type completion struct {
-	ID     string          `json:"work_id"`
-	Token  int64           `json:"token"`
-	Result json.RawMessage `json:"result,omitempty"`
-	stored chan bool
+	ID      string          `json:"work_id"`
+	Token   int64           `json:"token"`
+	Result  json.RawMessage `json:"result,omitempty"`
+	Omitted string          `json:"result_omitted,omitempty"`
+	stored  chan bool
 }
 
 // report sends the attempt's outcome: a release with the fields in unstarted, the error, or else the result.
-func (a *attempt) report(result any, err error, unstarted fields) {
+func (a *attempt) report(result encodedResult, err error, unstarted fields) {
 	isHeld := a.held.Err() == nil // A loss sets isRevoked first, so read that later.
 	switch verdict := verdictOf(err); {
 	case a.isRevoked.Load():
@@ -30,13 +37,13 @@ func (a *attempt) report(result any, err error, unstarted fields) {
 	case !isHeld:
 	case unstarted != nil:
 		unstarted["unstarted"] = true
-		_ = a.settle("release", unstarted, nil)
+		a.settle("release", unstarted, nil)
 	case err == nil:
-		a.complete(result.(json.RawMessage))
+		a.complete(result.data, result.omitted)
 	case verdict.snooze:
-		_ = a.settle("release", fields{"delay_ms": millis(*verdict.delay)}, nil)
+		a.settle("release", fields{"delay_ms": millis(*verdict.delay)}, nil)
 	case context.Cause(a.ctx) == ErrShutdown && !verdict.final && a.job.MaxAttempts > 1:
-		_ = a.settle("release", fields{"reason": reasonStopping}, nil)
+		a.settle("release", fields{"reason": reasonStopping}, nil)
 	default:
 		a.fail(err, verdict)
 	}
@@ -50,19 +57,41 @@ func (p *pool) confirmStop(job *JobInfo) {
 	_ = p.client.call(ctx, post("/work/release", fields{"work_id": job.ID, "token": job.Token}), nil)
 }
 
-func (a *attempt) complete(result json.RawMessage) {
-	item := completion{a.job.ID, a.job.Token, result, make(chan bool, 1)}
-	if string(result) == "null" {
-		item.Result = nil
+// complete completes the job. The work is done, so a result that can't be stored is omitted.
+func (a *attempt) complete(data json.RawMessage, omitted string) {
+	if string(data) == "null" {
+		data = nil
 	}
+
+	isStored, err := a.sendCompletion(data, omitted)
+	if err != nil && data != nil {
+		omitted = fmt.Sprintf("the server rejected it (%s). Return valid JSON of up to 256 KiB, nested at most 120 levels deep", rejection(err).Code)
+		isStored, err = a.sendCompletion(nil, omitted)
+	}
+
+	if err != nil {
+		a.fail(fmt.Errorf("the servers rejected the completion: %w", err), Verdict{final: true})
+	} else if isStored && omitted != "" {
+		a.log().Warn("the job has completed, but its result is omitted", "reason", omitted)
+	}
+}
+
+// sendCompletion returns only a permanent rejection as an error.
+func (a *attempt) sendCompletion(result json.RawMessage, omitted string) (isStored bool, err error) {
+	item := completion{a.job.ID, a.job.Token, result, omitted, make(chan bool, 1)}
 	a.pool.completions <- item
 	if <-item.stored {
-		return
+		return true, nil
 	}
+
 	// Alone, the job gets its own error, and no other job's result is in its way.
-	if err := a.settle("complete", fields{"result": item.Result}, nil); err != nil {
-		a.fail(fmt.Errorf("the servers rejected the result: %w", err), Verdict{final: true})
+	body := fields{"result": result}
+	if omitted != "" {
+		body = fields{"result_omitted": omitted}
 	}
+	var response struct{ Status string }
+	err = a.repeatReport("complete", body, &response)
+	return response.Status != "", err
 }
 
 func (a *attempt) fail(err error, verdict Verdict) {
@@ -84,15 +113,22 @@ func (a *attempt) fail(err error, verdict Verdict) {
 		Status      string
 		LastAttempt bool `json:"last_attempt"`
 	}
-	if _ = a.settle("fail", body, &response); response.Status == "failed" || response.LastAttempt {
+	if a.settle("fail", body, &response); response.Status == "failed" || response.LastAttempt {
 		a.log().Error("job failed permanently", "error", message)
 	} else if response.Status != "" {
 		a.log().Warn("attempt failed; the job will be retried", "error", message)
 	}
 }
 
-// settle repeats a report until a server accepts it or the lease ends. It returns only a permanent rejection.
-func (a *attempt) settle(verb string, body fields, out any) error {
+// settle sends a report, and warns if the servers reject it.
+func (a *attempt) settle(verb string, body fields, out any) {
+	if err := a.repeatReport(verb, body, out); err != nil {
+		a.log().Warn("the servers rejected the outcome", "error", err)
+	}
+}
+
+// repeatReport repeats a report until a server accepts it or the lease ends. It returns only a permanent rejection.
+func (a *attempt) repeatReport(verb string, body fields, out any) error {
 	ctx, cancel := a.pool.untilExit()
 	defer cancel()
 	for {
@@ -108,7 +144,6 @@ func (a *attempt) settle(verb string, body fields, out any) error {
 			return nil
 		}
 		if !isTransient(err) {
-			a.log().Warn("the servers rejected the outcome", "error", err)
 			return err
 		}
 	}

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -15,9 +14,6 @@ import (
 
 // A request has at most this many items, and ends once they have this many bytes.
 const batchItemsMax, batchBytes = 1000, 1 << 20
-
-// truncation is how Python and TypeScript workers end a result that was too large.
-var truncation = regexp.MustCompile(`… \((cut: \d+ characters|the rest was too large for a result)\)$`)
 
 // Task is a type of job with the arguments A and the result R, which encoding/json converts. Its name is the job's
 // work_type and its arguments are the payload, so other languages can enqueue and run the same task.
@@ -175,7 +171,8 @@ func atItem(err error, offset, total int) error {
 	return err
 }
 
-// Result waits until the job has finished or the context ends. It returns a [*JobError] unless the job completes.
+// Result waits until the job has finished or the context ends. It returns a [*JobError] unless the job completes,
+// and [ErrResultLost] if the result is omitted or no longer stored.
 // Meanwhile, it logs each failed attempt as a warning to [log/slog.Default].
 // If the cluster doesn't know the id, the outbox's relay gets five seconds to add it.
 func (a Added[R]) Result(ctx context.Context) (result R, err error) {
@@ -186,21 +183,16 @@ func (a Added[R]) Result(ctx context.Context) (result R, err error) {
 	if status.State != "completed" {
 		return result, &JobError{status}
 	}
-	// Python and TypeScript workers note in the progress that they have changed a result.
-	notes, _ := decode[map[string]struct{ Attempt int }](status.Progress)
-	note, isNoted := notes["quorate.result"]
-	if status.Tombstone && status.Result == nil || isNoted && note.Attempt == status.Attempt {
+	if status.ResultOmitted != "" {
+		return result, fmt.Errorf("%w: job %s omitted it: %s", ErrResultLost, a.ID, status.ResultOmitted)
+	}
+	if status.Tombstone && status.Result == nil {
 		return result, fmt.Errorf("%w: job %s", ErrResultLost, a.ID)
 	}
 	return decodeResult[R](a.ID, status.Result)
 }
 
 func decodeResult[R any](id string, data json.RawMessage) (result R, err error) {
-	if len(data) > 0 && data[0] == '"' {
-		if text, _ := decode[string](data); truncation.MatchString(text[max(len(text)-60, 0):]) {
-			return result, fmt.Errorf("%w: job %s truncated it", ErrResultLost, id)
-		}
-	}
 	if result, err = decode[R](data); err != nil {
 		err = fmt.Errorf("quorate: can't decode the result of job %s: %w", id, err)
 	}
@@ -220,6 +212,7 @@ type Schedule struct {
 }
 
 // SetSchedule creates or replaces a schedule. The cluster enqueues its jobs, so every process may call this at startup.
+// It can't move a schedule to another queue: delete the schedule first.
 func (t Task[A, R]) SetSchedule(ctx context.Context, c *Client, name string, schedule Schedule, args A, options ...Option) error {
 	job := t.Job(args, options...)
 	if job.err != nil {

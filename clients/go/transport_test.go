@@ -197,6 +197,20 @@ func TestRejectedTokenIsReadAgain(t *testing.T) {
 	}
 }
 
+func TestTokenFileMayHaveAByteOrderMark(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "token")
+	os.WriteFile(file, []byte("\uFEFFold\r\n"), 0o600)
+	access, err := newAccess(Config{AccessTokenFile: file})
+	if err != nil || access.token() != "old" {
+		t.Fatal(err)
+	}
+
+	os.WriteFile(file, []byte("\uFEFFnew\r\n"), 0o600)
+	if !access.reload("old") || access.token() != "new" {
+		t.Errorf("got %q", access.token())
+	}
+}
+
 func TestValuesMatchTheSharedVectors(t *testing.T) {
 	vectors := read[struct {
 		Keys      []struct{ Payload, Key string } `json:"unique_keys"`

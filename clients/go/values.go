@@ -18,6 +18,8 @@ import (
 	"strings"
 	"time"
 	"unicode/utf8"
+
+	"quorate.invalid/quorate/internal/encode"
 )
 
 // Bytes is binary data in the JSON format of Python's tasks: URL-safe Base64. It also reads standard Base64.
@@ -63,14 +65,7 @@ func (d *Duration) UnmarshalText(text []byte) error {
 	return err
 }
 
-// marshal is [json.Marshal] without the escapes for HTML, so that searches for text find it in payloads.
-func marshal(value any) (json.RawMessage, error) {
-	var buffer bytes.Buffer
-	encoder := json.NewEncoder(&buffer)
-	encoder.SetEscapeHTML(false)
-	err := encoder.Encode(value)
-	return bytes.TrimSuffix(buffer.Bytes(), []byte("\n")), err
-}
+func marshal(value any) (json.RawMessage, error) { return encode.JSON(value) }
 
 // decode reads a value. An absent one is null.
 func decode[T any](data json.RawMessage) (value T, err error) {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"net/http"
 	"os"
 	"os/exec"
@@ -40,14 +39,14 @@ func TestHandlerErrorsDecideWhatHappensNext(t *testing.T) {
 				return 0, quorate.Snooze(time.Millisecond)
 			}
 		}
-		return math.NaN(), nil
+		return 0, quorate.Refuse(errors.New("awake"))
 	})
 	for args, want := range map[string]struct {
 		runs  int
 		error string
 	}{
 		"refuses": {1, "wrapped: on purpose"}, "retries": {3, "on purpose"}, "panics": {3, "worker_test.go"},
-		"exits": {3, "Goexit"}, "nil pointer": {3, "panic"}, "snoozes": {5, "can't encode the result"},
+		"exits": {3, "Goexit"}, "nil pointer": {3, "panic"}, "snoozes": {5, "awake"},
 	} {
 		options := []quorate.Option{}
 		if args == "retries" {
@@ -188,7 +187,7 @@ func TestOptionsReachTheServer(t *testing.T) {
 	ctx, client := setUp(t)
 	task := quorate.NewTask[Order, any]("task", quorate.Queue("q"), quorate.Priority(0), quorate.Delay(time.Hour))
 	first := must(task.Add(ctx, client, Order{"a"}, quorate.Unique(quorate.Skip), quorate.Share("acme"), quorate.Group("g"),
-		quorate.Lease(time.Minute), quorate.Timeout(time.Hour), quorate.ExpiresIn(2*time.Hour), quorate.RunAt(time.UnixMilli(4e12))))
+		quorate.Lease(time.Minute), quorate.Timeout(time.Hour), quorate.ExpiresIn(2*time.Hour), quorate.RunAt(time.Now().Add(time.Hour))))
 	var job map[string]any
 	must(0, client.Do(ctx, http.MethodGet, "/work/get/"+first.ID, nil, &job))
 	equal(t, fmt.Sprint(job["priority"], job["lease_ms"], job["run_max_ms"], job["share"], job["group"]), "0 60000 3.6e+06acmeg")
@@ -202,6 +201,8 @@ func TestOptionsReachTheServer(t *testing.T) {
 
 	_, err = task.OutboxJSON(Order{}, quorate.Timeout(5))
 	equal(t, strings.Contains(err.Error(), "Timeout must be at least 100ms"), true)
+	_, err = task.OutboxJSON(Order{}, quorate.RunAt(time.Now().Add(time.Hour)), quorate.ExpiresIn(time.Minute))
+	equal(t, strings.Contains(err.Error(), "ExpiresIn counts from the add"), true)
 	jobs := make([]quorate.NewJob[any], 1500)
 	for i := range jobs {
 		jobs[i] = task.Job(Order{})

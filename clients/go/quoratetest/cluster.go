@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+
+	"quorate.invalid/quorate/internal/encode"
 )
 
 // runsMax ends a job that restarts for ever.
@@ -38,6 +40,7 @@ type cluster struct {
 	checkpointNumber int
 
 	result  json.RawMessage
+	omitted string
 	failure *string
 	mistake error
 }
@@ -59,6 +62,7 @@ type call struct {
 		Token           int
 		Type            string `json:"work_type"`
 		Payload, Result json.RawMessage
+		Omitted         string `json:"result_omitted"`
 	}
 }
 
@@ -149,6 +153,7 @@ func (c *cluster) respond(verb string, body call) object {
 		}
 	case "complete_batch":
 		c.result = body.Items[0].Result
+		c.omitted = body.Items[0].Omitted
 		c.stop()
 		return object{"items": []object{{}}}
 	case "fail":
@@ -199,8 +204,11 @@ func (c *cluster) addChildren(body call) object {
 			c.giveUp("the job calls the task %s: pass Child for it", item.Type)
 		} else if result, err := run(item.Payload); err != nil {
 			row["state"], row["error"] = "failed", err.Error()
+		} else if data, reason := encode.Result(result); reason != "" {
+			row["omitted"] = true
+			row["omitted_reason"] = fmt.Sprintf("the result of child %d is omitted: %s", len(rows), reason)
 		} else {
-			row["result"] = result
+			row["result"] = data
 		}
 		rows = append(rows, row)
 	}

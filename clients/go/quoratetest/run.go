@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"testing"
@@ -43,7 +44,7 @@ func Job[A any](args A) *quorate.Job[A] {
 }
 
 // Run runs one attempt of a job with a real worker, but without a server, and returns the handler's result or error.
-// Arguments and results pass through JSON.
+// Arguments and results pass through JSON. For a result that a worker omits, it returns [quorate.ErrResultLost].
 //
 // Sleeps, backoffs and timeouts take no time. The handler still runs again from the top after each wait, so a side
 // effect outside a step repeats, as it would in production. A wait without a message or a timeout fails the test, and
@@ -85,6 +86,8 @@ func Run[A, R any](
 		return result, errors.New(*fake.failure) // The handler has ignored the error that ended its run.
 	case returned != nil:
 		return result, returned
+	case fake.omitted != "":
+		return result, fmt.Errorf("%w: the job omitted it: %s", quorate.ErrResultLost, fake.omitted)
 	case fake.result != nil:
 		err = json.Unmarshal(fake.result, &result)
 	}
