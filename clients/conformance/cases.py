@@ -17,7 +17,7 @@ CASES: list[Callable[[Rig], None]] = []
 #: The last of the duties that every worker has, and the last before those about steps.
 BASIC, PRODUCTION = 11, 17
 #: The parts of duties that have their own controls. See `reference.duty`.
-PARTS = {4: ["wait", "renew", "release"], 24: ["single"]}
+PARTS = {4: ["wait", "renew", "release"], 9: ["invalid"], 10: ["omitted"], 24: ["single"]}
 #: How late a worker on a busy machine may be, s.
 _TOLERANCE = 0.5
 
@@ -217,24 +217,45 @@ def _outage(rig: Rig) -> None:
 
 
 @_case
-def _rejected_result(rig: Rig) -> None:
-    """End a job whose result is rejected."""
-    rig.add("a", "big", {"bytes": 300_000})
+def _omitted_result(rig: Rig) -> None:
+    """Omit a result that can't be stored."""
+
+    def on_request(request: Message) -> Message | None:
+        if not (request.calls("complete") and b'"unwanted"' in request.body):
+            return None
+        body = {"error": "invalid result", "code": "invalid_argument", "retryable": False, "applied": "no", "details": {}}
+        return Message("HTTP/1.1 400 Bad Request", {"content-type": "application/json"}, json.dumps(body).encode())
+
+    rig.proxy.on_request = on_request
+    rig.add("large", "big", {"bytes": 300_000})
+    rig.add("rejected", "echo", {"value": "unwanted"})
     rig.start_worker()
-    rig.ended("a", "failed", "completed")  # Python and TypeScript truncate the result.
-    _ran_once(rig, "start a")
+    for job in "large", "rejected":
+        found = rig.ended(job)
+        expect(found.get("result_omitted"), f"the job `{job}` has completed without `result_omitted`")
+        expect(found.get("result") is None, f"the job `{job}` has a substitute for its result")
+        _ran_once(rig, f"start {job}")
+
+
+def _add_reader(rig: Rig, job: str, **completion: object) -> None:
+    """Add a job whose argument refers to the result of a job that has completed with these fields."""
+    source = f"{job}-input"
+    rig.add(source, "unknown", {}, queue="elsewhere")
+    token = rig.call("POST /work/claim", node_id="suite", queues=["elsewhere"])["work"]["token"]
+    rig.call("POST /work/complete", work_id=source, token=token, **completion)
+    rig.add(job, "echo", {"value": {"$result": source}}, depends_on=[source])
 
 
 @_case
 def _references(rig: Rig) -> None:
     """Resolve or refuse `$result`."""
-    rig.add("input", "unknown", {}, queue="elsewhere")
-    token = rig.call("POST /work/claim", node_id="suite", queues=["elsewhere"])["work"]["token"]
-    rig.call("POST /work/complete", work_id="input", token=token, result=42)
-    rig.add("a", "echo", {"value": {"$result": "input"}}, depends_on=["input"])
+    _add_reader(rig, "a", result=42)
+    _add_reader(rig, "b", result_omitted="it is too large")
     rig.start_worker()
     job = rig.ended("a", "failed", "completed")
     expect(job["state"] == "failed" or job.get("result") == 42, f"the job completed with {job.get('result')}")
+    expect(rig.ended("b", "failed")["attempt"] == 1, "a job was retried, although the result that it needs is omitted")
+    expect(not rig.times("start b"), "the worker ran a handler whose argument is an omitted result")
 
 
 @_case

@@ -103,9 +103,11 @@ class Attempt:
     def run(self) -> None:
         """Run the job, and report its outcome."""
         try:
-            response = self.post("complete", result=self.handle(self.job["payload"]), repeats=duty(7))
-            if response.get("code") == "payload_too_large" and duty(9):
-                self.post("fail", error=response["error"], retry=False)
+            response = self.post("complete", result=self.handle(self.arguments()), repeats=duty(7))
+            code = response.get("code")
+            is_invalid = code in ("invalid_json", "invalid_argument") and duty(9, "invalid")
+            if (code == "payload_too_large" or is_invalid) and duty(9):
+                self.post("complete", result_omitted=f"the server rejected it ({code}). Return JSON of up to 256 KiB")
         except EndedError:
             pass
         except StepError as error:
@@ -118,10 +120,28 @@ class Attempt:
                 self.confirm_stop()
             del running[self.job["token"]]
 
+    def arguments(self) -> Any:
+        """Return the payload, with the results that it refers to."""
+        return {name: self.resolve(value) for name, value in self.job["payload"].items()}
+
+    def resolve(self, value: Any) -> Any:
+        """Replace a reference, or the references in a list, with results."""
+        if isinstance(value, list):
+            return [self.resolve(item) for item in value]
+        if not (isinstance(value, dict) and list(value) == ["$result"] and duty(10)):
+            return value
+
+        source = value["$result"]
+        while (found := call(f"get/{source}")).get("retryable"):
+            pass
+        if "result_omitted" in found and duty(10, "omitted"):
+            raise StepError(f"the result of job {source} is omitted: {found['result_omitted']}")
+        if found.get("state") != "completed" or found.get("tombstone"):
+            raise StepError(f"the result of job {source} can't be read")
+        return found.get("result")
+
     def handle(self, payload: Any) -> Any:
         """Return the job's result."""
-        if duty(10) and any(isinstance(it, dict) and list(it) == ["$result"] for it in payload.values()):
-            raise StepError("this worker doesn't resolve $result")
         say("start", self.id)
         try:
             match self.job["work_type"]:
