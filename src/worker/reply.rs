@@ -103,8 +103,10 @@ impl EndpointReply {
         let kind = self.headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
         let is_meant = !self.body.is_empty() && kind.is_some_and(|kind| kind.contains("json"));
         if self.is_cut {
-            let starts_like_json =
-                matches!(self.body.trim_ascii_start().first(), Some(b'{' | b'[' | b'"'));
+            let starts_like_json = matches!(
+                self.body.trim_ascii_start().first(),
+                Some(b'{' | b'[' | b'"' | b'0'..=b'9')
+            );
             if !is_meant && !starts_like_json {
                 return ScanResult::default();
             }

@@ -35,7 +35,10 @@ pub(super) struct ScanResult {
 #[derive(Debug, Clone)]
 enum ResultCandidate {
     Json(Box<RawValue>),
-    TooLong { bytes: usize },
+    TooLong {
+        bytes: usize,
+    },
+    /// Output that was meant as JSON, and why it isn't.
     Broken(String),
 }
 
@@ -53,7 +56,8 @@ struct UnparsedBlock {
     indent: usize,
     end: u8,
     bytes: usize,
-    why: ResultCandidate,
+    /// `None` if it is only text in brackets.
+    why: Option<ResultCandidate>,
     before: Option<ResultCandidate>,
 }
 
@@ -64,7 +68,7 @@ enum LineKind {
     Value(Box<RawValue>, usize),
     Text(usize),
     /// A line that begins a value that can't be read.
-    Opening(usize, ResultCandidate),
+    Opening(usize, Option<ResultCandidate>),
     /// All of the text belongs to one line, which hasn't ended.
     LongLine,
     /// The text ends within a value.
@@ -133,9 +137,8 @@ impl ResultScanner {
                     rest.len()
                 }
                 LineKind::Unfinished => {
-                    let why =
-                        ResultCandidate::Broken("it ends in the middle of a value".to_owned());
-                    self.last = self.last.take().or(Some(why));
+                    let why = broken(rest, "it ends in the middle of a value");
+                    self.last = why.or(self.last.take());
                     rest.len()
                 }
             };
@@ -156,13 +159,11 @@ impl ResultScanner {
     }
 
     /// Handles a line that begins like a list or an object, but can't be read.
-    fn open(&mut self, line: &[u8], why: ResultCandidate) {
+    fn open(&mut self, line: &[u8], why: Option<ResultCandidate>) {
         let (indent, text) = indented(line);
         let Some(end) = text.first().and_then(|first| closing(*first)) else { return };
         if text.last() == Some(&end) {
-            if text.starts_with(b"{\"") {
-                self.last = self.last.take().or(Some(why));
-            }
+            self.last = why.or(self.last.take());
             return;
         }
         if self.block.as_ref().is_none_or(|block| indent <= block.indent) {
@@ -177,10 +178,10 @@ impl ResultScanner {
         let is_its_end = |block: &mut UnparsedBlock| indent <= block.indent && text == [block.end];
         let Some(block) = self.block.take_if(is_its_end) else { return };
         self.last = match block.why {
-            ResultCandidate::TooLong { .. } => {
+            Some(ResultCandidate::TooLong { .. }) => {
                 Some(ResultCandidate::TooLong { bytes: block.bytes + line.trim_ascii_end().len() })
             }
-            why => block.before.or(Some(why)),
+            why => why.or(block.before),
         };
     }
 }
@@ -261,7 +262,7 @@ fn step(text: &[u8], is_end: bool) -> LineKind {
         }
         Some(Err(problem)) if problem.is_eof() && closing(first).is_some() => {
             if is_too_long {
-                LineKind::Opening(line_bytes, ResultCandidate::TooLong { bytes: 0 })
+                LineKind::Opening(line_bytes, Some(ResultCandidate::TooLong { bytes: 0 }))
             } else if is_end {
                 LineKind::Unfinished
             } else {
@@ -269,10 +270,22 @@ fn step(text: &[u8], is_end: bool) -> LineKind {
             }
         }
         Some(Err(problem)) if closing(first).is_some() => {
-            LineKind::Opening(line_bytes, ResultCandidate::Broken(problem.to_string()))
+            LineKind::Opening(line_bytes, broken(text, &problem.to_string()))
         }
         Some(Err(_)) | None => LineKind::Text(line_bytes),
     }
+}
+
+/// Tells JSON with a mistake, which hides any earlier value, from a log line such as `[INFO] done`.
+fn broken(text: &[u8], why: &str) -> Option<ResultCandidate> {
+    let first_line = &text[..line_bytes(text).unwrap_or(text.len())];
+    let mut words = first_line.split(|byte| b"[], -\r\n".contains(byte));
+    let is_list_with_nan =
+        first_line.contains(&b',') && words.any(|word| matches!(word, b"NaN" | b"Infinity"));
+    let first_item = text.iter().find(|byte| !b"{[".contains(byte) && !byte.is_ascii_whitespace());
+
+    let is_meant = is_list_with_nan || first_item == Some(&b'"');
+    is_meant.then(|| ResultCandidate::Broken(why.to_owned()))
 }
 
 fn begins_a_value(first: u8) -> bool {
@@ -334,7 +347,6 @@ mod tests {
                 "[INFO] begins\n{\n \"a\": [\n  7\n ]\n}\n[INFO] ends\n",
                 Some("{\n \"a\": [\n  7\n ]\n}"),
             ),
-            ("{\"a\":1}\n{\"loss\": NaN}\n", Some("{\"a\":1}")),
             ("[\n{\"a\":1}\n{\"a\":2}\n", Some("{\"a\":2}")),
             ("plain words\n", None),
             ("3 files\n1, 2\n", None),
@@ -347,16 +359,25 @@ mod tests {
     #[test]
     fn what_stands_inside_of_something_that_is_not_quite_json_is_no_result() {
         for printed in [
-            "{\n  files: [\n    7\n  ]\n}\n",
+            "{\"step\": 1}\n{\"loss\": NaN}\n",
+            "[1, NaN]\n",
             "{\n \"loss\": NaN,\n \"steps\": [\n  1,\n  2\n ]\n}\n",
             "{\n \"a\": [\n  1,\n  2\n",
             "{\"loss\": NaN}",
         ] {
             let found = found(printed);
             assert!(found.result.is_none(), "{printed}: {found:?}");
-            assert!(found.problem.unwrap().contains("not quite JSON"), "{printed}");
+            assert!(found.problem.unwrap().contains("looks like JSON"), "{printed}");
         }
         assert_eq!(result("1\n{\n  a: [\n    7\n  ]\n};\n").as_deref(), Some("1"));
+    }
+
+    #[test]
+    fn text_in_brackets_is_no_omitted_result() {
+        for printed in ["{\n  files: [\n    7\n  ]\n}\nfinished\n", "[ 50", "[INFO]\n", "[1/5]\n"] {
+            let found = found(printed);
+            assert!(found.result.is_none() && found.problem.is_none(), "{printed}: {found:?}");
+        }
     }
 
     #[test]

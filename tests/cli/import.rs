@@ -291,10 +291,12 @@ fn a_file_without_jobs_says_so() {
 #[ignore = "slow"]
 fn the_named_queue_is_the_default_for_jobs_that_name_none() {
     let (user, _server) = user_and_server();
-    user.write("jobs.csv", "queue,n\n,1\ndefault,2\n");
+    user.write("jobs.csv", "queue,n\n,1\nmail,2\n");
+    let error = user.queue(&["add", "sms", "--file", "jobs.csv"]).stderr(1);
+    assert!(error.contains("line 3: its `queue` is mail"), "{error}");
     user.queue(&["add", "mail", "--file", "jobs.csv", "--import-id", "a"]).with_code(0);
-    assert_eq!(payloads(&user, "mail"), [("a-2".to_owned(), json!({"n": 1}))]);
-    assert_eq!(payloads(&user, "default"), [("a-3".to_owned(), json!({"n": 2}))]);
+    let expected = [("a-2".to_owned(), json!({"n": 1})), ("a-3".to_owned(), json!({"n": 2}))];
+    assert_eq!(payloads(&user, "mail"), expected);
     user.write("jobs.json", "{\"n\": 3}\n{\"priority\": 900}\n");
     let said = user.queue(&["add", "--queue", "sms", "--file", "jobs.json", "--import-id", "b"]);
     assert!(said.stderr.contains("No job was added"), "{said:?}");

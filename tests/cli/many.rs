@@ -105,7 +105,7 @@ fn thousands_are_done_round_by_round() {
     user.queue(&["add", "--file", &file]).with_code(0);
     let dry = user.queue(&["change", "--type", "default", "--priority", "7", "--all", "--dry-run"]);
     assert_eq!(dry.with_code(0), "2500");
-    let some = user.queue(&["cancel", "--type", "default"]);
+    let some = user.queue(&["cancel", "--type", "default", "--limit", "100"]);
     assert!(some.stderr.contains("--all"), "{}", some.stderr);
     assert_eq!(some.with_code(0), "100");
     let rest = user.queue(&["cancel", "--added-since", "1h", "--all", "-o", "table"]).with_code(0);

@@ -135,14 +135,14 @@ fn a_success_completes_the_job_with_a_json_body_as_its_result() {
         ("empty", Value::Null, ""),
         ("binary", Value::Null, ""),
         ("broken", Value::Null, "the reply isn't JSON"),
-        ("deep", Value::Null, "the server refuses its result"),
+        ("deep", Value::Null, "the servers rejected it"),
         ("longest", json!("x".repeat(RESULT_BYTES_MAX - 2)), ""),
         ("endless", Value::Null, "more than 262144 bytes"),
     ] {
         add(&user, id, &[]);
         let job = settled(&user, id, "completed");
         assert!(standing(&job) == ("completed", 1) && job["result"] == result, "{id}");
-        let noted = text(&job["progress"]["note"]);
+        let noted = text(&job["result_omitted"]);
         assert!(noted.contains(note) && noted.is_empty() == note.is_empty(), "{id}: {noted}");
     }
     worker.terminate().with_code(0);
@@ -379,7 +379,7 @@ fn a_closed_clusters_worker_signs_its_requests_and_keeps_its_secrets() {
 
     add(&closed.operator, "long", &["mail"]);
     let job = closed.job_when("long", &["completed"]);
-    assert!(job["progress"]["note"].is_string() && job["result"].is_null(), "{job}");
+    assert!(job["result_omitted"].is_string() && job["result"].is_null(), "{job}");
     add(&closed.operator, "busy", &["mail", "--share", "ann"]);
     add(&closed.operator, "tells", &["mail"]);
     assert_eq!(

@@ -303,6 +303,7 @@ fn each_call_is_open_to_exactly_the_tokens_that_it_names() {
                 let is_allowed = (*scope == "admin" || scopes.iter().any(includes))
                     && (*has_all_queues
                         || first == "GET /queues/name"
+                        || first == "PUT /schedules/name"
                         || OF_SINGLE_JOBS.split(' ').any(|it| it == path));
                 let cell = format!("{first} for {scope}, all queues: {has_all_queues}");
                 assert_eq!(status(Some(token)), expected(is_allowed, 403), "{cell}");

@@ -133,7 +133,7 @@ async fn views_of_child(progress: Value, completion: Value) -> [Value; 3] {
     site.settle("complete", &child, completion).await;
 
     let job = site.job(child["work_id"].as_str().unwrap()).await;
-    let dependent = site.call("/work/claim", json!({"dependencies": true})).await;
+    let dependent = site.call("/work/claim", json!({"node_id": "w", "dependencies": true})).await;
     let rows = site.get("/work/children/parent").await.json();
     [job, dependent["work"]["dependencies"][0].clone(), rows["items"][0].clone()]
 }
@@ -169,7 +169,10 @@ async fn a_job_that_would_expire_before_it_is_due_is_rejected() {
         json!({"run_at_ms": in_an_hour_ms, "expires_in_ms": "1m"}),
     ] {
         let reply = site.post("/work/add", &job.to_string()).await;
-        assert_eq!(json!([reply.status, reply.json()["field"]]), json!([400, "expires_in_ms"]));
+        assert_eq!(
+            json!([reply.status, reply.json()["details"]["field"]]),
+            json!([400, "expires_in_ms"])
+        );
     }
 }
 
@@ -194,5 +197,5 @@ async fn a_restricted_token_sets_only_the_schedules_of_its_queues() {
         assert_eq!(reply.status, status, "{call}: {reply:?}");
     }
     let kept = as_operator(&site, "GET /schedules/bill", json!({})).await.json();
-    assert_eq!(kept["job"]["queue"], "billing", "{kept}");
+    assert_eq!(kept["schedule"]["job"]["queue"], "billing", "{kept}");
 }

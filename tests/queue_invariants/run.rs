@@ -309,6 +309,9 @@ impl Run {
         let schedule: ScheduleName = "schedule".parse().unwrap();
         let overlap =
             if self.adds.is_multiple_of(3) { OverlapPolicy::Skip } else { OverlapPolicy::Add };
+        if self.state.schedule(&schedule).is_some_and(|known| known.job.queue != add.job.queue) {
+            assert!(self.operate(Action::DeleteSchedule(schedule.clone())));
+        }
         assert!(self.operate(Action::SetSchedule(Box::new(SetSchedule {
             schedule: schedule.clone(),
             times: Recurrence::Every(1),

@@ -76,7 +76,10 @@ impl ChildItems {
         let (mut hash, mut hints) = (Sha256::new(), HintPrinter::default());
         let (mut queue, mut text) = (defaults.job.queue.clone(), Vec::new());
         while let Some(ParsedJob { mut job, line, .. }) = jobs.next()? {
-            defaults.apply(&mut job).map_err(|reason| ImportError::Bad { line, reason })?;
+            if is_batch {
+                defaults.check_queue(&job).map_err(|reason| ImportError::Bad { line, reason })?;
+            }
+            defaults.apply(&mut job);
             if let Some(reason) = problem(&job, total) {
                 return Err(ImportError::Bad { line, reason }.into());
             }

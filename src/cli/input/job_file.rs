@@ -49,17 +49,9 @@ impl JobDefaults {
         serde_json::to_vec(&options).map_or(0, |it| it.len() - "{}".len())
     }
 
-    /// Fills in the values that the job lacks. Fails if the job names another queue than the command.
-    pub(crate) fn apply(&self, job: &mut AddRequest) -> Result<(), String> {
+    /// Fills in the values that the job lacks.
+    pub(crate) fn apply(&self, job: &mut AddRequest) {
         let all = &self.job;
-        if let (Some(own), Some(named)) = (&job.queue, &all.queue)
-            && own != named
-        {
-            return Err(format!(
-                "its `queue` is {own}, but the command names {named}. To use each job's own queue, name none. If `queue` is data, rename it"
-            ));
-        }
-
         macro_rules! fill {
             ($($field:ident)*) => { $(job.$field = job.$field.take().or_else(|| all.$field.clone());)* };
         }
@@ -84,7 +76,16 @@ impl JobDefaults {
         for (key, value) in &all.tags {
             job.tags.entry(key.clone()).or_insert_with(|| value.clone());
         }
-        Ok(())
+    }
+
+    /// Fails if a job names another queue than the command, because its field `queue` may be data.
+    pub(crate) fn check_queue(&self, job: &AddRequest) -> Result<(), String> {
+        match (&job.queue, &self.job.queue) {
+            (Some(own), Some(named)) if own != named => Err(format!(
+                "its `queue` is {own}, but the command names {named}. To use each job's own queue, name none. If `queue` is data, rename it"
+            )),
+            _ => Ok(()),
+        }
     }
 }
 

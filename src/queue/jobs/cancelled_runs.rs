@@ -13,10 +13,16 @@ use crate::{
     state::FoundJobOrTombstone,
 };
 
-/// How long a parent is released while its cancelled descendants stop, ms.
-pub(super) const STOP_POLL_MS: u64 = 500;
+/// How long a parent is released while its cancelled descendants stop, at least and at most, ms.
+const STOP_POLL_MS: (u64, u64) = (500, 30_000);
 /// The most ancestors that wait for a cancelled run.
 const ANCESTORS_MAX: usize = 100;
+
+/// How long to release a parent whose descendants still run. Each release costs a replay, so it grows after the timeout.
+pub(super) fn stop_poll_ms(now: ClockMs, timeout: ClockMs) -> u64 {
+    let overdue_ms = now.0.saturating_sub(timeout.0);
+    (overdue_ms / 4).clamp(STOP_POLL_MS.0, STOP_POLL_MS.1)
+}
 
 /// An attempt of a cancelled job that may still run. It doesn't refer to the job's record, which may change or leave meanwhile.
 /// Opaque to other crates.

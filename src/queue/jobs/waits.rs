@@ -6,7 +6,7 @@ use crate::{
     CallEffect, Change, CommandReply, Delay, Job, JobId, JobNumber, JobState, Rejection, Release,
     ReleaseWithDetails, SavedRefusal, SavedState, SetId, Signal, State, Version,
     WAIT_TIMEOUT_MS_MAX, Wait, WaitStatus, WorkflowWait,
-    jobs::{cancelled_runs::STOP_POLL_MS, mailbox::signal_key},
+    jobs::{cancelled_runs::stop_poll_ms, mailbox::signal_key},
     model::{chain, job::AttemptFlags, saved::push},
     state::FoundJobOrTombstone,
 };
@@ -131,7 +131,8 @@ impl State {
         if status == WaitStatus::Waiting && !keeps_lease {
             self.job_mut(number).flag_last_attempt(AttemptFlags::WAITED);
             let wake_in_ms = workflow.and_then(|it| it.wake_in_ms).unwrap_or(u64::MAX);
-            let left_ms = if stopping.is_some() { STOP_POLL_MS } else { deadline.0 - now.0 };
+            let left_ms =
+                if stopping.is_some() { stop_poll_ms(now, deadline) } else { deadline.0 - now.0 };
             let delay_ms = wake_in_ms.clamp(1, left_ms);
             let release = Release { holding: holding.clone(), delay_ms };
             let release = ReleaseWithDetails { release, reason: None, is_unstarted: false };

@@ -190,8 +190,9 @@ impl State {
             | Action::RetryOnly { .. }
             | Action::RetryIgnoringDependencies(_) => 1,
             Action::RetryJobs(retry) => u64::from(retry.limit),
-            // Tokens that only add jobs may create queues. They must leave capacity for their own revocation.
+            // Tokens that only add jobs may create queues and schedules. They must leave capacity for their own revocation.
             Action::ConfigureQueue(_) => self.limits.memory_max / 10,
+            Action::SetSchedule(_) if self.version >= Version::TENTH => self.limits.memory_max / 10,
             _ => 0,
         };
         let memories = &self.indexes.memories;

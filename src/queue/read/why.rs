@@ -36,8 +36,19 @@ pub struct WaitExplanation {
     pub ages: bool,
     /// The queue that gave up on the job and moved it here.
     pub dead_letter_of: Option<QueueName>,
+    /// Why the job may wait longer than its state suggests.
+    pub caution: Option<Caution>,
     /// The reasons. If there are none, the job goes to the next worker that asks for such jobs and has free capacity.
     pub obstacles: Vec<WaitReason>,
+}
+
+/// Why a job may wait longer than its state suggests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Caution {
+    /// It may crash its worker, and a worker holds only one such job.
+    Suspect,
+    /// A cancelled descendant may still run.
+    RunningDescendant,
 }
 
 /// An attempt that a worker ended with an error, or released with a reason.
@@ -159,7 +170,13 @@ impl State {
     pub fn why(&self, id: &JobId) -> Option<WaitExplanation> {
         let crate::state::FoundJobOrTombstone::Job(job) = self.find(id)? else { return None };
         let queue = job.attributes.queue.clone();
+        let caution = if self.indexes.dependents.is_held(id) {
+            Some(Caution::RunningDescendant)
+        } else {
+            job.is_suspect().then_some(Caution::Suspect)
+        };
         Some(WaitExplanation {
+            caution,
             job: job.id.clone(),
             work_type: job.attributes.work_type.clone(),
             state: job.state(),

@@ -141,7 +141,7 @@ fn a_refusal_names_the_field_of_any_call_that_was_meant() {
     let refusal = CompleteRequest::parse(br#"{"work_id":"a","token":1,"results":5}"#).unwrap_err();
     assert_eq!(refusal.error, "`results` is not a field of this call; `result` is.");
     let refusal = CompleteRequest::parse(br#"{"work_id":"a","token":1,"odd":5}"#).unwrap_err();
-    let all = "`next`, `node_id`, `result`, `then`, `token`, `work_id`";
+    let all = "`next`, `node_id`, `result`, `result_omitted`, `then`, `token`, `work_id`";
     assert_eq!(refusal.error, format!("`odd` is not a field of this call; its fields are {all}."));
     let max = br#"{"node_id":"w","max":3}"#;
     let refusal = ClaimRequest::parse(ClaimKind::One, max, None).unwrap_err();

@@ -18,8 +18,6 @@ use crate::{
 
 /// No further set is begun once a history has this many jobs.
 const JOBS_MAX: usize = 14;
-/// How long a parent is released while its descendants stop.
-const STOP_POLL_MS: u64 = 500;
 
 impl Run {
     /// Plays `job.gather` under one of the current leases.
@@ -93,7 +91,8 @@ impl Run {
             self.deliveries[delivery].is_held = false;
             (job.attempts, job.sets[set].is_awaited) = (job.attempts - 1, !is_due);
             job.sets[set].cascade = (is_due && rows.contains(&None)).then_some(Cascade::Cancel);
-            job.make_due(if is_due { now + STOP_POLL_MS } else { timeout_at }, now);
+            let stop_poll_ms = (now.saturating_sub(timeout_at) / 4).clamp(500, 30_000);
+            job.make_due(if is_due { now + stop_poll_ms } else { timeout_at }, now);
         } else if once == CallEffect::First {
             job.sets[set].outcome = Some((status, rows));
             job.sets[set].cascade = (status == WaitStatus::TimedOut).then_some(Cascade::Cancel);

@@ -24,6 +24,7 @@ impl Model {
             | Action::RetryOnly { .. }
             | Action::RetryIgnoringDependencies(_) => 2,
             Action::ConfigureQueue(_) => 1 + self.limits.memory_max / 10,
+            Action::SetSchedule(_) if self.version >= 10 => 1 + self.limits.memory_max / 10,
             _ => 1,
         };
         let held: u64 = self.memories.iter().map(|memory| weight(&memory.answer)).sum();

@@ -106,7 +106,7 @@ impl Model {
         }
         let kind_of = |at: usize| {
             let job = &self.jobs[at];
-            (100 - job.new.priority, job.held_to.needs.clone(), job.new.work_type.clone())
+            (100 - job.new.priority, job.needs(), job.new.work_type.clone())
         };
         let kinds: BTreeMap<_, usize> =
             self.ready_of(&share).into_iter().map(|at| (kind_of(at), at)).collect();

@@ -156,7 +156,8 @@ impl Model {
                 && self.follows_10(Rule::ParentsAwaitCancelledRuns)
         });
         if let Some(set) = stopping {
-            (status, deadline) = (WaitStatus::Waiting, now + 500);
+            let pause_ms = (now.saturating_sub(deadline) / 4).clamp(500, 30_000);
+            (status, deadline) = (WaitStatus::Waiting, now + pause_ms);
             if self.sets[set].counts().unfinished > 0 && !self.sets[set].is_cancelling() {
                 self.cancel_set(set, "timeout cancels children");
             }

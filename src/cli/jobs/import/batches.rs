@@ -108,8 +108,9 @@ impl BatchReader {
         let line = found.line;
         self.defaults
             .0
-            .apply(&mut found.job)
+            .check_queue(&found.job)
             .map_err(|reason| ImportError::Bad { line, reason })?;
+        self.defaults.0.apply(&mut found.job);
         found.bytes += self.defaults.1;
         Ok(Some(found))
     }
@@ -213,7 +214,7 @@ mod tests {
         let flags = r#"{"work_type":"t","priority":9,"delay_ms":5,"tags":{"a":"1","b":"1"}}"#;
         let mut job =
             parse(r#"{"payload":1,"priority":2,"run_at_ms":4102444800000,"tags":{"a":"2"}}"#);
-        JobDefaults { job: parse(flags), retry_for: None }.apply(&mut job).unwrap();
+        JobDefaults { job: parse(flags), retry_for: None }.apply(&mut job);
         let filled = r#"{"payload":1,"work_type":"t","priority":2,"run_at_ms":4102444800000,"tags":{"a":"2","b":"1"}}"#;
         assert_eq!(serde_json::to_string(&job).unwrap(), filled);
     }
@@ -223,8 +224,8 @@ mod tests {
         let parse = |json: &str| AddRequest::parse(json.as_bytes()).unwrap();
         let defaults = JobDefaults { job: parse(r#"{"queue":"users"}"#), retry_for: None };
 
-        assert!(defaults.apply(&mut parse(r#"{"queue":"users"}"#)).is_ok());
-        assert!(defaults.apply(&mut parse(r#"{"queue":"eu"}"#)).unwrap_err().contains("is eu"));
+        assert!(defaults.check_queue(&parse(r#"{"queue":"users"}"#)).is_ok());
+        assert!(defaults.check_queue(&parse(r#"{"queue":"eu"}"#)).unwrap_err().contains("is eu"));
     }
 
     #[test]

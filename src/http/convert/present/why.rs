@@ -5,8 +5,8 @@ pub(crate) mod saved;
 use crate::{
     node::{PollingWorker, RemedyCommand},
     queue::{
-        AttemptEnd, BATCH_TYPE, ClockMs, JobId, JobState, Need, Needs, QueueName, Resource,
-        UnsuccessfulAttempt, WaitExplanation, WaitReason, are_asked_for, could_take,
+        AttemptEnd, BATCH_TYPE, Caution, ClockMs, JobId, JobState, Need, Needs, QueueName,
+        Resource, UnsuccessfulAttempt, WaitExplanation, WaitReason, are_asked_for, could_take,
     },
     wire::{Reason, WhyCode, for_people},
 };
@@ -110,6 +110,26 @@ fn other(subcode: &str, text: String) -> Reason {
     Reason { code: WhyCode::Other, subcode: Some(subcode.to_owned()), text }
 }
 
+fn delayed(waits: &WaitExplanation, left_ms: u64) -> Reason {
+    let text = if waits.caution == Some(Caution::RunningDescendant) {
+        "it waits for a cancelled job that its worker hasn't stopped yet: a descendant, or its own earlier attempt. If that job hangs, restart its worker".to_owned()
+    } else {
+        format!("it is delayed, and can start in {}", for_people(left_ms))
+    };
+    reason(WhyCode::Delayed, text)
+}
+
+fn behind_in_group(job: &JobId, state: JobState) -> Reason {
+    let text = if state == JobState::Cancelled {
+        format!(
+            "job {job} of the same group was cancelled, but may still run; the group continues when its worker has stopped it, or its lease ends"
+        )
+    } else {
+        format!("job {job} of the same group runs first, and is {}", state.as_str())
+    };
+    reason(WhyCode::Group, text)
+}
+
 fn explain(
     obstacle: &WaitReason,
     waits: &WaitExplanation,
@@ -129,10 +149,7 @@ fn explain(
             let held = for_people(now.wall_ms.saturating_sub(since.0));
             reason(WhyCode::Leased, format!("worker {worker} has held it for {held}"))
         }
-        WaitReason::Delayed { run_at } => {
-            let left = for_people(run_at.0.saturating_sub(now.wall_ms));
-            reason(WhyCode::Delayed, format!("it is delayed, and can start in {left}"))
-        }
+        WaitReason::Delayed { run_at } => delayed(waits, run_at.0.saturating_sub(now.wall_ms)),
         WaitReason::Signal { name, until, is_sleep, topics } => saved::wait(
             &waits.job,
             name,
@@ -156,19 +173,7 @@ fn explain(
             }
             reason(WhyCode::Blocked, text)
         }
-        WaitReason::Group { job, state: JobState::Cancelled } => reason(
-            WhyCode::Group,
-            format!(
-                "job {job} of the same group was cancelled, but may still run; the group continues when its worker has stopped it, or its lease ends"
-            ),
-        ),
-        WaitReason::Group { job, state } => {
-            let state = state.as_str();
-            reason(
-                WhyCode::Group,
-                format!("job {job} of the same group runs first, and is {state}"),
-            )
-        }
+        WaitReason::Group { job, state } => behind_in_group(job, *state),
         WaitReason::Paused => reason(
             WhyCode::Paused,
             format!(
@@ -279,6 +284,11 @@ fn no_fit(needs: &Needs, asking: &[&PollingWorker]) -> Reason {
 fn of_workers(waits: &WaitExplanation, able: &[&PollingWorker], all: &[PollingWorker]) -> Reason {
     let (queue, work_type) = (&waits.queue, &waits.work_type);
     if able.iter().any(|poller| poller.is_waiting) {
+        if waits.caution == Some(Caution::Suspect) {
+            let text =
+                "it may crash its worker, so it goes to the next one that holds no other such job";
+            return reason(WhyCode::Next, text.to_owned());
+        }
         return reason(WhyCode::Next, "a waiting worker gets it now".to_owned());
     }
     let mut last: Vec<&&PollingWorker> = able.iter().collect();
