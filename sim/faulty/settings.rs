@@ -70,13 +70,14 @@ pub struct FaultSettings {
     sync_delay_ms: FaultSetting,
 }
 
-/// Polls the files until the process exits.
+/// Reads the files before the server starts, and then polls them until the process exits.
 pub fn follow(
     folder: PathBuf,
     settings: Arc<FaultSettings>,
     drive: HangingDisk,
     disk: Arc<PowerLossDisk>,
 ) {
+    settings.read(&folder);
     std::thread::spawn(move || {
         let (mut said, mut failed) = (String::new(), 0);
         loop {

@@ -12,9 +12,15 @@ use rand::{RngExt, rngs::StdRng};
 pub const EPOCH_MS: u64 = 1_767_225_600_000;
 
 /// How far a wall clock is off at the most, ms. Below the second beyond which a voter does not lead.
-const WALL_ERROR_MS_MAX: u64 = 400;
+pub const WALL_ERROR_MS_MAX: u64 = 400;
 /// How fast a monotonic clock drifts at the most, parts in a million (guarantees S8: 200 ppm).
 const DRIFT_PPM_MAX: u64 = 200;
+
+/// The true time, ms since the Unix epoch. Only clients may read it.
+pub fn true_wall_ms() -> u64 {
+    let elapsed = turmoil::sim_elapsed().unwrap_or_default();
+    EPOCH_MS + u64::try_from(elapsed.as_millis()).expect("a run takes minutes")
+}
 
 /// One host's clocks; they go on while the host is down.
 #[derive(Debug, Clone)]

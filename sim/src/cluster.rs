@@ -21,7 +21,7 @@ use tls::ClusterKey;
 use tokio::sync::watch;
 use turmoil::Sim;
 
-use self::alarms::BlockedTime;
+use self::{alarms::BlockedTime, clocks::WrongClocks};
 use crate::{
     clock::{EPOCH_MS, SimClock},
     datagrams::{DatagramFaultInjector, SimSocketFactory},
@@ -36,6 +36,7 @@ use crate::{
 };
 
 mod alarms;
+mod clocks;
 mod disks;
 mod scripted;
 
@@ -160,8 +161,7 @@ pub struct Cluster<'a> {
     are_cuts_new: bool,
     /// The links that are cut now.
     applied_cuts: CutLinks,
-    /// Whose wall clock is off, and until when.
-    jumps: Vec<(HostIndex, Duration)>,
+    wrong_clocks: Option<WrongClocks>,
     /// When the leader crashes, because a follower is back then that is behind.
     leader_dies_at: Option<Duration>,
     slow_until: Option<Duration>,
@@ -272,7 +272,7 @@ impl Cluster<'_> {
             cuts: Vec::new(),
             are_cuts_new: false,
             applied_cuts: CutLinks::new(),
-            jumps: Vec::new(),
+            wrong_clocks: None,
             leader_dies_at: None,
             slow_until: None,
             one_way,
@@ -301,7 +301,7 @@ impl Cluster<'_> {
             self.crash_or_start(place)?;
         }
         self.apply_cuts();
-        self.end_jumps();
+        self.watch_wrong_clocks();
         self.crash_leader_if_due();
         self.sim.step().map_err(|error| format!("a host stopped: {error}"))?;
         self.hosts.iter_mut().try_for_each(Host::check_free_space)?;
@@ -434,8 +434,8 @@ impl Cluster<'_> {
         self.set_slow(None);
         self.set_bad(None);
         self.leader_dies_at = None;
+        self.correct_clocks();
         let now = self.elapsed();
-        self.jumps.iter_mut().for_each(|(_, until)| *until = now);
         for host in &mut self.hosts {
             host.ambushed_in = None;
             host.disk_until = host.disk_until.map(|_| now);
@@ -496,13 +496,9 @@ impl Cluster<'_> {
                 self.note(&format!("{fault:?} for {lasts:?}"));
                 self.cut(schedule::cuts(fault, 0, self.size()), self.elapsed() + lasts);
             }
-            Fault::Jump(victim, ms) => {
-                let place = hit(victim);
-                self.counts.jumps += 1;
-                self.note(&format!("the wall clock of {} is off by {ms} ms", HOSTS[place]));
-                self.hosts[place].body.clock.jump(ms);
-                self.jumps.push((place, self.elapsed() + lasts));
-            }
+            Fault::Jump(victim, ms) => self.step_clock(hit(victim), ms, lasts),
+            Fault::WrongBoot(victim, ms) => self.boot_with_wrong_clock(hit(victim), ms, lasts),
+            Fault::WrongOutage(ms) => self.outage_with_wrong_clocks(ms, lasts),
             Fault::FailSync(victim) => {
                 let place = hit(victim);
                 self.note(&format!("the next sync of {} fails", HOSTS[place]));
@@ -649,6 +645,7 @@ impl Cluster<'_> {
             self.crash(place, RESTART);
             self.undo_flip(place);
         } else if is_due(host.down_until) {
+            self.prepare_clocks_for_boot(place);
             self.note(&format!("{} starts", HOSTS[place]));
             self.hosts[place].down_until = None;
             self.reach.set_down(place, false);
@@ -803,21 +800,6 @@ impl Cluster<'_> {
         self.counts.stale += 1;
         self.counts.leader_crashes += 1;
         self.crash(leader, STALE);
-    }
-
-    fn end_jumps(&mut self) {
-        if self.jumps.is_empty() {
-            return;
-        }
-        let now = self.elapsed();
-        let (over, left): (Vec<_>, Vec<_>) =
-            self.jumps.drain(..).partition(|(_, until)| *until <= now);
-        self.jumps = left;
-        for (place, _) in over {
-            if self.jumps.iter().all(|(other, _)| *other != place) {
-                self.hosts[place].body.clock.jump(0);
-            }
-        }
     }
 
     fn apply_cuts(&mut self) {

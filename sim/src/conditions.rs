@@ -59,6 +59,16 @@ pub const STOPS_RETRIED: &str = "stopped jobs retried";
 pub const STEPS_INTERRUPTED: &str = "steps interrupted";
 /// Jobs that were suspended before log version 10, and got their signal or message after the switch.
 pub const WAITS_CARRIED_OVER: &str = "waits carried over";
+/// Leaders whose wall clock was stepped.
+pub const LEADERS_STEPPED: &str = "leaders with a clock step";
+/// Hosts that booted with a wall clock that was ahead.
+pub const BOOTS_AHEAD: &str = "boots with a clock ahead";
+/// Hosts that booted with a wall clock that was behind.
+pub const BOOTS_BEHIND: &str = "boots with a clock behind";
+/// Hosts that led while the wall clock of their boot was still wrong.
+pub const LEADERS_BOOTED_WRONG: &str = "leaders that booted with a wrong clock";
+/// Hosts that saw deadlines pass, and compared them with the true time.
+pub const DEADLINES_PASSED: &str = "hosts that checked deadlines";
 /// Disks that the queue had outgrown when a majority needed them. It is only counted: no run has to meet it.
 pub const DISKS_ENLARGED: &str = "disks enlarged";
 
@@ -93,6 +103,11 @@ pub fn all() -> impl Iterator<Item = &'static str> {
         STOPS_RETRIED,
         STEPS_INTERRUPTED,
         WAITS_CARRIED_OVER,
+        LEADERS_STEPPED,
+        BOOTS_AHEAD,
+        BOOTS_BEHIND,
+        LEADERS_BOOTED_WRONG,
+        DEADLINES_PASSED,
     ];
     conditions.into_iter().chain(COMMANDS)
 }

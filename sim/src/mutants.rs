@@ -14,7 +14,7 @@ use crate::{HARNESS_ERROR, VALID, VIOLATED, say, seeds::has_panicked};
 const IS_PLANTED: bool = false;
 
 /// What is planted.
-const MUTANTS: [(&str, &str); 34] = [
+const MUTANTS: [(&str, &str); 36] = [
     ("M2", "the log is not synced"),
     ("M3", "a vote is not written"),
     ("M4", "a read asks nobody whether it is the present"),
@@ -27,6 +27,7 @@ const MUTANTS: [(&str, &str); 34] = [
     ("M12", "a snapshot forgets which calls were made"),
     ("M15", "a delay is forgotten"),
     ("M18", "a voter whose disk was lost comes back as the same voter"),
+    ("M24", "entries are stamped with the machine's wall clock"),
     ("M29", "a worker gets the payload of another job"),
     ("M30", "a snapshot is kept before its payloads are synced"),
     ("M33", "a damaged payload stops the server"),
@@ -49,6 +50,7 @@ const MUTANTS: [(&str, &str); 34] = [
     ("M51", "an election doesn't wait for a slow voter"),
     ("M52", "a job that is lost again doesn't back off"),
     ("M53", "a cancelled run holds nothing back"),
+    ("M54", "an outage is measured by the machine's wall clock"),
 ];
 
 /// The bugs that only a scripted fault exposes, and their scenarios.

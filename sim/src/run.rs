@@ -25,9 +25,9 @@ use crate::{
 };
 
 /// Faults begin after this, when the cluster has formed, and not after that.
-const FAULTS: [Duration; 2] = [Duration::from_secs(4), Duration::from_secs(58)];
+const FAULTS: [Duration; 2] = [Duration::from_secs(4), Duration::from_secs(64)];
 /// Clients work for this long.
-const RUN: Duration = Duration::from_mins(1);
+const RUN: Duration = Duration::from_secs(66);
 /// How long after that a majority may take until all of it writes, while the others stay broken: its clients
 /// have first to give up what they had begun.
 const CORE: Duration = Duration::from_secs(25);
@@ -39,7 +39,7 @@ const BETWEEN_ORDERS: Duration = Duration::from_secs(1);
 /// How long the cluster may stand still before its operator looks for a disk that is too small for the queue.
 const OPERATOR_DELAY: Duration = Duration::from_secs(10);
 /// By then all clients have given up what they had begun.
-const DRAINED: Duration = Duration::from_secs(75);
+const DRAINED: Duration = Duration::from_secs(81);
 /// How long the election of a leader of a new term may take.
 const ELECTION: Duration = Duration::from_secs(5);
 /// How long each replica may take to be written through, and to be read, then.

@@ -167,8 +167,13 @@ pub enum Fault {
     Split(PartitionSide),
     /// The same, and one host still reaches both sides.
     Bridge(PartitionSide, HostIndex),
-    /// The wall clock of one host is off by this many ms.
+    /// The wall clock of one running host steps by this many ms, and later steps back.
     Jump(FaultTarget, i64),
+    /// The power of one host is cut, and it boots with a wall clock that is off by this many ms.
+    WrongBoot(FaultTarget, i64),
+    /// The power of all hosts is cut. A minority boots with wall clocks that are off by this many ms, and only a bare
+    /// majority starts before the fault ends.
+    WrongOutage(i64),
     /// The leader crashes, and the power of one of the others (the next, or the one after it) is cut for
     /// a moment as soon as it has come to a newer term: a vote that it gave then must be on its disk.
     Ambush(HostIndex),
@@ -231,9 +236,17 @@ const CHANGES: [Fault; 6] = [
     Fault::Change(FaultTarget::Host(1)),
 ];
 
+/// How long the first fault of a plan is alone. By then all hosts run again, and have compared their clocks.
+const QUIET_START: Duration = Duration::from_secs(6);
+
 /// All faults of a seed, in order of time. Each plan hits the leader in each way.
+///
+/// It starts with a boot with a clock that is behind. No other fault may overlap that one: `cluster/clocks.rs` says why.
 pub fn plan(rng: &mut StdRng, seed: u64, from: Duration, until: Duration) -> Vec<PlannedFault> {
     let size = size(seed);
+    let mut fault_plan = vec![boot_behind(rng, from)];
+    let from = from + QUIET_START;
+
     let mut certain = vec![
         Fault::Ambush(rng.random_range(1..size)),
         Fault::Crash(FaultTarget::Leader),
@@ -242,11 +255,9 @@ pub fn plan(rng: &mut StdRng, seed: u64, from: Duration, until: Duration) -> Vec
         Fault::Mute(FaultTarget::Leader),
         Fault::Deafen(FaultTarget::Leader),
         Fault::Split(side(rng, size)),
-        Fault::Jump(FaultTarget::Leader, jump(rng)),
         Fault::Stale(rng.random_range(1..size)),
     ];
     certain.shuffle(rng);
-    let mut fault_plan = Vec::new();
     let mut at = from;
     while at < until {
         let fault = certain.pop().unwrap_or_else(|| draw(rng, size));
@@ -271,9 +282,38 @@ pub fn plan(rng: &mut StdRng, seed: u64, from: Duration, until: Duration) -> Vec
     if has_changes(seed) {
         fault_plan.extend(spread(rng, &CHANGES, from, until));
     }
+    fault_plan.extend(wrong_clocks(rng, size, from, until));
     fault_plan.extend(late_responses(rng, seed, from, until));
     fault_plan.sort_by_key(|planned| planned.at);
     fault_plan
+}
+
+/// A boot with a clock that is hours behind, in two of three plans after an outage.
+fn boot_behind(rng: &mut StdRng, at: Duration) -> PlannedFault {
+    let offset_ms = -hours_ms(rng);
+    let fault = match rng.random_range(0..3) {
+        0 => Fault::WrongBoot(FaultTarget::Leader, offset_ms),
+        _ => Fault::WrongOutage(offset_ms),
+    };
+    PlannedFault { at, lasts: Duration::from_millis(rng.random_range(1_000..2_000)), fault }
+}
+
+/// The other faults of wall clocks. Each has its own share of the time, so that a majority of the clocks is always right.
+fn wrong_clocks(
+    rng: &mut StdRng,
+    size: usize,
+    from: Duration,
+    until: Duration,
+) -> Vec<PlannedFault> {
+    let host = FaultTarget::Host(rng.random_range(0..size));
+    let mut faults = [
+        Fault::Jump(FaultTarget::Leader, jump(rng).abs()),
+        Fault::Jump(if rng.random() { FaultTarget::Leader } else { host }, jump(rng)),
+        Fault::WrongBoot(host, hours_ms(rng)),
+        Fault::WrongOutage(hours_ms(rng)),
+    ];
+    faults.shuffle(rng);
+    spread(rng, &faults, from, until)
 }
 
 /// Gives each of these faults, in their order, a share of the time.
@@ -331,7 +371,7 @@ fn late_responses(
 
 fn draw(rng: &mut StdRng, size: usize) -> Fault {
     let host = FaultTarget::Host(rng.random_range(0..size));
-    match rng.random_range(0..29) {
+    match rng.random_range(0..28) {
         0 | 1 => Fault::Crash(FaultTarget::Leader),
         2 | 3 => Fault::Crash(host),
         4 => Fault::CrashAll,
@@ -345,11 +385,10 @@ fn draw(rng: &mut StdRng, size: usize) -> Fault {
         14 => Fault::Deafen(host),
         15 | 16 => Fault::Split(side(rng, size)),
         17 => Fault::Bridge(side(rng, size), rng.random_range(0..size)),
-        18 => Fault::Jump(host, jump(rng)),
-        19 | 20 => Fault::Stale(rng.random_range(1..size)),
-        21 | 22 => Fault::Weather,
-        23 | 24 => Fault::SlowDisk(host, rng.random_range(10..150)),
-        25 | 27 => Fault::FullDisk(host, rng.random_range(0..RESERVE_BYTES)),
+        18 | 19 => Fault::Stale(rng.random_range(1..size)),
+        20 | 21 => Fault::Weather,
+        22 | 23 => Fault::SlowDisk(host, rng.random_range(10..150)),
+        24 | 25 => Fault::FullDisk(host, rng.random_range(0..RESERVE_BYTES)),
         26 => Fault::Flip(rng.random_range(0..size)),
         _ => Fault::Slow,
     }
@@ -364,6 +403,11 @@ fn side(rng: &mut StdRng, size: usize) -> PartitionSide {
 fn jump(rng: &mut StdRng) -> i64 {
     let ms = [2_000, 60_000, 3_600_000][rng.random_range(0..3)];
     if rng.random() { ms } else { -ms }
+}
+
+/// One to twelve hours, as when a hardware clock holds local time.
+fn hours_ms(rng: &mut StdRng) -> i64 {
+    rng.random_range(1..=12) * 3_600_000
 }
 
 /// The links that are cut at one moment: (from, to).
@@ -393,7 +437,7 @@ mod tests {
     use super::*;
 
     const FROM: Duration = Duration::from_secs(4);
-    const UNTIL: Duration = Duration::from_secs(58);
+    const UNTIL: Duration = Duration::from_secs(64);
 
     fn fault_plan(seed: u64) -> Vec<PlannedFault> {
         plan(&mut StdRng::seed_from_u64(seed), seed, FROM, UNTIL)
@@ -420,6 +464,21 @@ mod tests {
             assert!(has(|fault| *fault == Fault::LateAnswers), "{seed}");
             assert!(has(|fault| matches!(fault, Fault::Stale(_))), "{seed}");
             assert!(has(|fault| matches!(fault, Fault::Jump(FaultTarget::Leader, _))), "{seed}");
+            assert!(has(|fault| matches!(fault, Fault::WrongOutage(1..))), "{seed}");
+        }
+    }
+
+    #[test]
+    fn no_fault_overlaps_a_boot_with_a_clock_that_is_behind() {
+        let is_behind = |planned: &PlannedFault| {
+            matches!(planned.fault, Fault::WrongBoot(_, ..0) | Fault::WrongOutage(..0))
+        };
+        for seed in 0..200 {
+            let fault_plan = fault_plan(seed);
+            let (first, others) = fault_plan.split_first().unwrap();
+            assert!(is_behind(first), "{seed}");
+            assert!(!others.iter().any(is_behind), "{seed}");
+            assert!(others[0].at >= first.at + QUIET_START, "{seed}");
         }
     }
 

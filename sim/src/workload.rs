@@ -31,6 +31,7 @@ use serde_json::{Value, json};
 use tokio::{sync::watch, time};
 
 use crate::{
+    clock::true_wall_ms,
     host::RunPhase,
     recorder::{CallOutcome, ClientProcess, Invocation, Recorder},
     view::job_view,
@@ -38,6 +39,7 @@ use crate::{
 
 mod commands;
 mod dead_letters;
+mod deadlines;
 mod deploys;
 mod gossip_workers;
 mod heavy;
@@ -72,12 +74,13 @@ const WORKERS: u64 = 3;
 
 /// Whether the history knows of a job of this queue. A retry in bulk puts back jobs that nobody names, and their
 /// completions begin anew: S4 and S6 would have to know which, also when the response is lost. So it has a queue of its
-/// own. (S4 and S6 leave out a job that was retried by its name.) So have the heavy clients, the dead letters and the
-/// jobs that resume.
+/// own. (S4 and S6 leave out a job that was retried by its name.) So have the heavy clients, the dead letters, the
+/// jobs with deadlines and the jobs that resume.
 pub fn is_checked(queue: &QueueName) -> bool {
     queue.as_str() != AGAIN
         && !heavy::has_queue(queue)
         && !dead_letters::has_queue(queue)
+        && !deadlines::has_queue(queue)
         && !resuming::has_queue(queue)
 }
 
@@ -156,6 +159,7 @@ impl HostClientContext {
         tasks.push(tokio::task::spawn_local(self.client(WORKERS + 2).press()));
         tasks.push(tokio::task::spawn_local(self.client(WORKERS + 4).resume_jobs()));
         tasks.push(tokio::task::spawn_local(self.client(WORKERS + 5).deploy_workflows()));
+        tasks.push(tokio::task::spawn_local(self.client(WORKERS + 6).watch_deadlines()));
         tasks.extend(
             gossip
                 .map(|gossip| tokio::task::spawn_local(gossip_workers::run(self.clone(), gossip))),
@@ -321,7 +325,7 @@ impl workload::Client for Client {
     }
 
     fn now_ms(&self) -> u64 {
-        self.handle.wall_ms()
+        true_wall_ms()
     }
 
     async fn execute(&mut self, call: &Call) -> Option<Value> {

@@ -38,8 +38,9 @@ pub(crate) use sqs::SqsTraffic;
 pub(crate) use time_limits::TimeLimitMonitor;
 
 /// Queues that no client of a run uses. The history doesn't have their jobs.
-pub(crate) const QUEUES: [&str; 9] = [
+pub(crate) const QUEUES: [&str; 10] = [
     crate::nemesis::scripted::QUEUE,
+    crate::nemesis::wrong_clock::AGED_QUEUE,
     time_limits::QUEUE,
     schedule::QUEUE,
     pressure::KEYS,

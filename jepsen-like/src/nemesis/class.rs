@@ -5,6 +5,7 @@ use clap::ValueEnum;
 use super::{
     FaultParams, NodeOrWorkerFault, StartedFault, auto_join, bit_flip, clock, disk, dns, full_disk,
     gossip, impaired, load, loss, lost_data, nodes, partitions, stale, stall, voters, worker,
+    wrong_clock,
 };
 use crate::{cluster::Cluster, doctor::Capability, exit::RunError, network::DnsHealth};
 
@@ -62,6 +63,10 @@ pub(crate) enum FaultClass {
     Worker,
     /// A wall clock jumps by up to an hour, or a monotonic clock runs at half to double speed.
     Clock,
+    /// The leader's wall clock steps by hours. No deadline may pass early.
+    ClockStep,
+    /// A minority boots with a wall clock that is hours off, mostly after all nodes were killed. No deadline may pass early.
+    ClockBoot,
     /// Each fsync takes up to a second longer.
     DiskSlow,
     /// An fsync fails, and the node must stop by itself.
@@ -106,6 +111,11 @@ impl FaultClass {
             || matches!(self, Self::UnequalDisks | Self::Burst | Self::CpuShort)
     }
 
+    /// Whether the fault changes a node's clock.
+    pub(crate) const fn changes_clock(self) -> bool {
+        matches!(self, Self::Clock | Self::ClockStep | Self::ClockBoot)
+    }
+
     /// Whether a node returns with less than it had synced.
     pub(crate) const fn loses_data(self) -> bool {
         matches!(self, Self::LostLogTail | Self::DeletedLog | Self::Rollback)
@@ -114,7 +124,12 @@ impl FaultClass {
     /// Whether the fault leaves a majority of this many voters that runs at normal speed and is connected.
     pub(crate) const fn leaves_majority(self, nodes: usize) -> bool {
         match self {
-            Self::KillMany | Self::Ring | Self::DiskSlow | Self::DiskFull | Self::Power => false,
+            Self::KillMany
+            | Self::Ring
+            | Self::DiskSlow
+            | Self::DiskFull
+            | Self::Power
+            | Self::ClockBoot => false,
             Self::Split => nodes % 2 == 1,
             _ => !self.is_scripted(),
         }
@@ -136,7 +151,12 @@ impl FaultClass {
             | Self::Burst
             | Self::CpuShort => Capability::Signals,
             Self::HungFsync | Self::UnequalDisks => Capability::Preload,
-            Self::Clock | Self::DiskSlow | Self::DiskError | Self::Power => Capability::TestBuild,
+            Self::Clock
+            | Self::ClockStep
+            | Self::ClockBoot
+            | Self::DiskSlow
+            | Self::DiskError
+            | Self::Power => Capability::TestBuild,
             Self::DiskFull => Capability::Mounts,
             Self::Partition
             | Self::OnewayOut
@@ -173,6 +193,8 @@ impl FaultClass {
             | Self::Burst
             | Self::CpuShort => 1,
             Self::Bridge
+            | Self::ClockStep
+            | Self::ClockBoot
             | Self::DnsSlow
             | Self::DnsDown
             | Self::Membership
@@ -220,6 +242,8 @@ impl FaultClass {
             Self::Gossip => gossip::begin(cluster, params),
             Self::Worker => worker::begin(cluster, params),
             Self::Clock => clock::begin(cluster, params),
+            Self::ClockStep => wrong_clock::step(cluster, params),
+            Self::ClockBoot => wrong_clock::boot(cluster, params),
             Self::DiskSlow => disk::slow(cluster, params),
             Self::DiskError => disk::error(cluster, params),
             Self::DiskFull => full_disk::begin(cluster, params),

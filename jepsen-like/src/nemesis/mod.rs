@@ -34,6 +34,7 @@ mod stale;
 mod stall;
 mod voters;
 mod worker;
+pub(crate) mod wrong_clock;
 
 pub(crate) use class::FaultClass;
 pub(crate) use damage::damage_payloads;

@@ -95,6 +95,14 @@ const COMMANDS: [&str; 27] = [
     "run schedule",
 ];
 
+/// The classes of faults that are conditions, and their names.
+const FAULTS: [(FaultClass, &str); 4] = [
+    (FaultClass::DnsSlow, "leader kills while DNS was slow"),
+    (FaultClass::DnsDown, "leader kills while DNS was down"),
+    (FaultClass::ClockStep, "steps of the leader's wall clock"),
+    (FaultClass::ClockBoot, "boots with a wrong wall clock"),
+];
+
 /// The conditions that only the nodes' logs show.
 const LOGGED: [(CoverageCondition, &str); 4] = [
     (CoverageCondition::SnapshotWritten, "wrote a snapshot"),
@@ -148,8 +156,8 @@ impl CoverageCounts {
             row(CoverageCondition::Command(kind), format!("{}{kind}", report::COMMAND), &[])
         });
         let others = CONDITIONS.map(|(condition, name, needs)| row(condition, name.into(), needs));
-        let dns = [dns_queries(cluster)].into_iter().chain(kills_without_dns(results));
-        others.into_iter().chain(dns).chain(commands).collect()
+        let faults = [dns_queries(cluster)].into_iter().chain(faults_in_force(results));
+        others.into_iter().chain(faults).chain(commands).collect()
     }
 }
 
@@ -163,13 +171,13 @@ fn dns_queries(cluster: &Cluster) -> report::ConditionCount {
 }
 
 /// A short run draws only some classes of faults, so a class that it never injected isn't required.
-fn kills_without_dns(results: &Results) -> [report::ConditionCount; 2] {
-    [(FaultClass::DnsSlow, "slow"), (FaultClass::DnsDown, "down")].map(|(class, state)| {
+fn faults_in_force(results: &Results) -> [report::ConditionCount; 4] {
+    FAULTS.map(|(class, name)| {
         let class = class.name();
         let in_force = results.classes.get(&class).map(|[_, in_force]| *in_force);
         let why = results.left_out.get(&class).map_or("--faults doesn't name it", String::as_str);
         report::ConditionCount {
-            name: format!("leader kills while DNS was {state}"),
+            name: name.to_owned(),
             count: in_force.unwrap_or(0),
             left_out: in_force.is_none().then(|| why.to_owned()),
         }
@@ -187,9 +195,9 @@ mod tests {
             left_out: [("dns-down".to_owned(), "too short".to_owned())].into(),
             ..Results::default()
         };
-        let [slow, down] = kills_without_dns(&results);
+        let [slow, down, ..] = faults_in_force(&results);
         assert_eq!((slow.count, slow.left_out.as_deref()), (1, None));
         assert_eq!((down.count, down.left_out.as_deref()), (0, Some("too short")));
-        assert!(kills_without_dns(&Results::default()).iter().all(|it| it.left_out.is_some()));
+        assert!(faults_in_force(&Results::default()).iter().all(|it| it.left_out.is_some()));
     }
 }

@@ -241,9 +241,9 @@ impl Run<'_> {
         cluster: &Cluster,
         token: Option<String>,
     ) -> Result<Option<KeyAndShareTraffic>, RunError> {
-        if self.choice.classes.contains(&FaultClass::Clock) {
+        if self.choice.classes.iter().any(|class| class.changes_clock()) {
             print_progress(
-                "left out: S27 and S28: they compare the nodes' clocks, which `clock` changes",
+                "left out: S27 and S28: they compare the nodes' clocks, which a fault changes",
             );
             return Ok(None);
         }

@@ -17,6 +17,7 @@ use tokio::time;
 
 use super::{TextLengthMode, payload};
 use crate::{
+    clock::true_wall_ms,
     conditions::CATCH_UPS,
     workload::{Client, HOLD, name},
 };
@@ -116,7 +117,7 @@ impl Client {
         let schedule = name(SCHEDULE, ScheduleName::parse);
         let missed: u32 =
             self.rng.random_range(2..if texts == TextLengthMode::Long { 100 } else { 6 });
-        let now_ms = self.handle.agreed_wall_ms();
+        let now_ms = true_wall_ms();
         let set = SetSchedule {
             schedule: schedule.clone(),
             times: Recurrence::Every(PERIOD_MS),
