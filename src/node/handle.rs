@@ -378,22 +378,14 @@ impl Handle {
         self.node().gossip.clone()
     }
 
-    /// This node's wall clock, ms since the Unix epoch.
+    /// The present by the voters' clocks, ms since the Unix epoch.
     pub fn wall_ms(&self) -> u64 {
         self.shared().clock.wall_ms()
     }
 
-    /// The time by the voters' wall clocks, ms since the Unix epoch.
-    pub fn agreed_wall_ms(&self) -> u64 {
-        self.node().agreed_wall_ms()
-    }
-
     /// Waits until this node has compared its wall clock with the voters', for a second at most.
     pub(crate) async fn compare_wall_clock(&self) {
-        let health = &self.node().health;
-        if health.wall_clock().ahead_ms.is_none() {
-            health.clock_ahead_ms(Instant::now() + Duration::from_secs(1)).await;
-        }
+        self.node().health.wait_for_present(Instant::now() + Duration::from_secs(1)).await;
     }
 
     /// Reads Raft's status, and the last applied index with the queue's hash chain there. That index may be ahead of

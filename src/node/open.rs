@@ -10,7 +10,7 @@ use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 
 use super::{
     Environment, Handle, NodeOptions,
-    basics::{DedicatedRuntime, Lifecycle, OpenError, RaftRuntimeChoice},
+    basics::{AgreedClock, Clock, DedicatedRuntime, Lifecycle, OpenError, RaftRuntimeChoice},
     claim::{ClaimRouter, WaitingClaims},
     events::{self, EventFeed},
     health::{
@@ -32,7 +32,7 @@ use super::{
     peers::{Inbox, PeerClient, RequestHandler},
     request::RequestExecutor,
     routing::{LeaderChangeTracker, Routing},
-    schedules::{ScheduleClock, Scheduler},
+    schedules::Scheduler,
     shared::Shared,
     state::{
         ArchiveReads, Backups, Machine, Observers, PayloadFolder, PayloadStore, QueueMonitor,
@@ -55,8 +55,16 @@ impl Node {
         environment: Environment,
         raft_runtime: RaftRuntimeChoice,
     ) -> Result<Handle, OpenError> {
-        let Environment { raft: mut stands_on, datagrams, clock, space, memory, archive } =
-            environment;
+        let Environment {
+            raft: mut stands_on,
+            datagrams,
+            clock: machine_clock,
+            space,
+            memory,
+            archive,
+        } = environment;
+        let agreed_clock = Arc::new(AgreedClock::new(Arc::clone(&machine_clock)));
+        let clock: Arc<dyn Clock> = agreed_clock.clone();
         let founders = founders(&options.raft.bootstrap);
         if options.raft.bootstrap != BootstrapMode::Alone
             && leave_unused_cluster(&options.raft, &stands_on.disk)?
@@ -101,14 +109,15 @@ impl Node {
         let gossip = match options.gossip.zip(member) {
             None => None,
             Some(gossip) => {
-                let (seed, clock) = (rng.next_u64(), Arc::clone(&clock));
+                // Workers gossip too, and have only their machines' clocks.
+                let (seed, clock) = (rng.next_u64(), machine_clock);
                 let stands_on = MemberEnvironment { datagrams, clock, seed, runtime: raft_runtime };
                 Some(open_gossip(gossip, stands_on, &replica).await?)
             }
         };
         let lifecycle = Lifecycle::begin();
         let peers = PeerClient::new(replica.clone(), lifecycle.clone());
-        let shared = Shared { clock, lifecycle, replica, peers, observers };
+        let shared = Shared { clock, agreed_clock, lifecycle, replica, peers, observers };
         let (clock, replica) = (|| Arc::clone(&shared.clock), || shared.replica.clone());
         let routing = Arc::new(Routing::new(&shared));
         let leader_changes = Arc::new(LeaderChangeTracker::new(&shared));
@@ -219,8 +228,6 @@ fn start(node: &Node, folder: Arc<PayloadFolder>) {
     );
     node.claims.start();
     life.spawn_until_stopped(Arc::clone(&node.suspect_workers).run(Arc::clone(requests)));
-    let present = Arc::new(ScheduleClock::new(Arc::clone(&shared.clock), Arc::clone(health)));
-    life.spawn_until_stopped(Arc::clone(&present).run());
     let dead_workers = gossip.clone().map(|gossip| {
         let (sessions, missed) = (&node.sessions, &node.suspect_workers);
         Arc::new(DeadWorkerReaper::new(shared, gossip, sessions, requests, missed))
@@ -238,7 +245,7 @@ fn start(node: &Node, folder: Arc<PayloadFolder>) {
         )),
         ticks: Arc::new(TickProposer::new(shared, requests)),
         evictor: Arc::new(FinishedJobEvictor::new(shared, health, requests)),
-        scheduler: Arc::new(Scheduler::new(shared.replica.clone(), present, Arc::clone(requests))),
+        scheduler: Arc::new(Scheduler::new(shared, Arc::clone(requests))),
         step_down: Arc::new(StepDown::new(health, &node.hand_over)),
         dead_workers,
     };

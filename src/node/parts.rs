@@ -86,13 +86,6 @@ pub struct Node {
     pub(super) rng: Mutex<StdRng>,
 }
 
-impl Node {
-    /// See [`crate::node::health::WallClock::agreed_ms`].
-    pub(super) fn agreed_wall_ms(&self) -> u64 {
-        self.health.wall_clock().agreed_ms(self.shared.clock.wall_ms())
-    }
-}
-
 impl fmt::Debug for Node {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Node").field("routing", &self.routing).finish_non_exhaustive()

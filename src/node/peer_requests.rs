@@ -97,7 +97,9 @@ async fn respond(node: &Node, from: PeerId, request: Request, remaining: Duratio
         Request::Fitness => Response::Fitness(ServerFitness::of(node)),
         Request::Dns => Response::Dns(node.health.dns().own()),
         Request::Contact => Response::Contact(QuorumContact::of(node)),
-        Request::WallClock => Response::WallClock { wall_ms: node.shared.clock.wall_ms() },
+        Request::WallClock => {
+            Response::WallClock { wall_ms: node.shared.agreed_clock.machine_wall_ms() }
+        }
         Request::RetiredHealth | Request::RetiredHearingOf | Request::RetiredCallers => {
             Response::Declined
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use raft::Replica;
 
 use super::{
-    basics::{Clock, Lifecycle},
+    basics::{AgreedClock, Clock, Lifecycle},
     peers::PeerClient,
     state::{Machine, Observers},
 };
@@ -14,8 +14,10 @@ use super::{
 /// receives only that.
 #[derive(Debug, Clone)]
 pub(super) struct Shared {
-    /// The clocks.
+    /// The present: `agreed_clock`, for code that only reads it.
     pub(super) clock: Arc<dyn Clock>,
+    /// The present, and the machine's own clock.
+    pub(super) agreed_clock: Arc<AgreedClock>,
     /// The node's phase between start and stop, and its runtime.
     pub(super) lifecycle: Lifecycle,
     /// This node's replica of the queue.

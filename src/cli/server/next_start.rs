@@ -46,7 +46,7 @@ impl NextStartCheck {
             let Ok(looked) = looking.await else { return };
             self = looked;
             if self.error != before {
-                let (me, now) = (&self.config.node_id, WallMs(handle.agreed_wall_ms()));
+                let (me, now) = (&self.config.node_id, WallMs(handle.wall_ms()));
                 let trouble = self.error.as_ref().map(|(code, error)| trouble(me, *code, error));
                 if let Some(trouble) = &trouble {
                     tracing::warn!("{}", trouble.text);

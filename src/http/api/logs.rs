@@ -101,7 +101,7 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
         }
         return Err(Failure { rev: Some(rev), ..no_job(&work_id).into() });
     }
-    let attempts = attempts(history, copies.merged(), call.server.handle.agreed_wall_ms());
+    let attempts = attempts(history, copies.merged(), call.server.handle.wall_ms());
     let start = tail_bytes.map_or(PageStart::Offset(offset.unwrap_or(0)), PageStart::Tail);
     let page = call.server.handle.logs().read(&mut copies, token, start).await;
     let pieces =

@@ -322,7 +322,7 @@ fn register_troubles(registry: &mut Registry, troubles: &[Problem]) {
 
 /// Registers the time that the access tokens in use and the certificate for browsers have left.
 fn register_ends(registry: &mut Registry, handle: &Handle, tls: Option<&Tls>) {
-    let now_ms = handle.agreed_wall_ms();
+    let now_ms = handle.wall_ms();
     let tokens = Family::<Labels<1>, FloatGauge>::default();
     for end in TokenExpiry::all(&handle.access(), WallMs(now_ms)) {
         tokens.get_or_create(&[("token", end.name.to_string())]).set(seconds(end.left_ms));

@@ -55,7 +55,7 @@ pub(super) async fn shares(call: Call) -> Result<Reply, Failure> {
     let NamesQuery { limit, after, freshness } =
         NamesQuery::parse(call.query.as_deref(), ShareName::parse)?;
     let (handle, limit) = (&call.server.handle, limit as usize);
-    let wall_ms = handle.agreed_wall_ms();
+    let wall_ms = handle.wall_ms();
     let looked = |state: &queue::State| {
         // The cluster clock stands still between entries.
         let now = state.clock().0 + wall_ms.saturating_sub(state.wall().0);

@@ -48,7 +48,7 @@ pub(super) async fn list(call: Call) -> Result<Reply, Failure> {
     let view = call.server.handle.read(consistency(query.freshness), call.hold, looked).await?;
     let ValueAtRevision { value: (found, is_more), rev } = view;
     let next = found.last().filter(|_| is_more).map(|(last, _)| last.name.clone());
-    let now = WallMs(call.server.handle.agreed_wall_ms());
+    let now = WallMs(call.server.handle.wall_ms());
     let mut schedules = Vec::with_capacity(found.len());
     for schedule in found {
         schedules.push(shown(schedule, now, wanted.times));
@@ -69,7 +69,7 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     let ValueAtRevision { value: Some(found), rev } = view else {
         return Err(refused(Rejection::ScheduleNotFound { schedule: name }, view.rev));
     };
-    let schedule = shown(found, WallMs(call.server.handle.agreed_wall_ms()), query.shown.times);
+    let schedule = shown(found, WallMs(call.server.handle.wall_ms()), query.shown.times);
     let body = ScheduleResponse { status: None, schedule, duplicate: false, hint: None, rev };
     Ok(Reply::ok(&body).at(rev).seen(query.freshness))
 }
@@ -84,7 +84,7 @@ pub(super) async fn set(mut call: Call) -> Result<Reply, Failure> {
 
     let request_id = request.request_id.take();
     let times = command::times(&request);
-    let next = next_of(&times, call.server.handle.agreed_wall_ms())?;
+    let next = next_of(&times, call.server.handle.wall_ms())?;
     if next.is_none() {
         return Err(ApiError::invalid("cron", "has no future times").into());
     }
@@ -107,7 +107,7 @@ pub(super) async fn set(mut call: Call) -> Result<Reply, Failure> {
     let ValueAtRevision { value, rev } = view.map_err(|_| Unavailable::OutcomeUnknown)?;
     let found =
         value.ok_or_else(|| refused(Rejection::ScheduleNotFound { schedule: name }, rev))?;
-    let schedule = shown(found, WallMs(call.server.handle.agreed_wall_ms()), 1);
+    let schedule = shown(found, WallMs(call.server.handle.wall_ms()), 1);
     let status = Some(if is_new { Done::Created } else { Done::Updated });
     let code = if is_new && !duplicate { StatusCode::CREATED } else { StatusCode::OK };
     let hint = schedule.cron.as_deref().and_then(hint_of_cron);
@@ -127,7 +127,7 @@ pub(super) async fn resume(mut call: Call) -> Result<Reply, Failure> {
     let Some(times) = view.value else {
         return Err(refused(Rejection::ScheduleNotFound { schedule }, view.rev));
     };
-    let next = next_of(&times, call.server.handle.agreed_wall_ms())?;
+    let next = next_of(&times, call.server.handle.wall_ms())?;
     let action = Action::PauseSchedule { schedule: schedule.clone(), is_paused: false, next };
     carry_out(&call, Done::Resumed, schedule, request_id, action).await
 }

@@ -31,7 +31,7 @@ pub(super) async fn rates(call: Call) -> Result<Reply, Failure> {
         handle.statistics(Consistency::Stale, call.hold).await?;
     let not_kept = || ApiError::invalid("step_ms", "must be a multiple of 5000");
     let series = all.rates(step_ms).ok_or_else(not_kept)?;
-    let now = WallMs(handle.agreed_wall_ms());
+    let now = WallMs(handle.wall_ms());
     let window = window(now, step_ms, steps, series.reach_ms())?;
     let queues = queue.into_iter().map(|name| {
         let rates = rates_of(series, Some(name.as_str()), window);
@@ -61,7 +61,7 @@ pub(super) async fn usage(call: Call) -> Result<Response, Failure> {
         UsageBy::Share => UsageDimension::Share,
     };
     let series = all.usage(key, query.step.ms()).expect("hours and days are kept");
-    let now = WallMs(handle.agreed_wall_ms());
+    let now = WallMs(handle.wall_ms());
     let window = window(now, query.step.ms(), query.periods(), series.reach_ms())?;
     if query.format == UsageFormat::Csv {
         let mut response = answer::text(CSV, csv(series, &query, window));

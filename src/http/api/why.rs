@@ -74,7 +74,7 @@ async fn respond(
                 Consistency::Linearizable => handle.pollers().await,
                 Consistency::Stale => handle.pollers_here(),
             };
-            let now = why::ClockReadings { clock, wall_ms: handle.agreed_wall_ms() };
+            let now = why::ClockReadings { clock, wall_ms: handle.wall_ms() };
             let shortage = handle.shortage_for_claims();
             let mut reasons = why::reasons(&waits, error.as_deref(), &pollers, shortage, now);
             if let Some(saved) = saved {

@@ -175,7 +175,7 @@ impl Call {
         key: Option<&RequestId>,
     ) -> Result<JobToAdd, ApiError> {
         if let Some(run_at_ms) = job.run_at_ms {
-            job.check_expiry(run_at_ms.saturating_sub(self.server.handle.agreed_wall_ms()))?;
+            job.check_expiry(run_at_ms.saturating_sub(self.server.handle.wall_ms()))?;
         }
 
         let id = match (job.work_id.take(), key) {

@@ -45,8 +45,6 @@ use crate::{
 /// The most bytes of a request's head that hyper accepts. This bounds memory. The dispatcher already refuses heads
 /// above [`Limits::header_bytes_max`], with a response that says so.
 const HEAD_BUFFER_BYTES: u32 = 64 << 10;
-/// The most reset streams of one HTTP/2 connection that the server hasn't handled yet (CVE-2023-44487).
-const RESETS_MAX: usize = 32;
 /// The most streams that the server resets for errors in the whole life of one HTTP/2 connection (RUSTSEC-2024-0003).
 const OWN_RESETS_MAX: usize = 1024;
 /// The time between HTTP/2 pings, and the time that a client has to respond to a ping before it is disconnected.
@@ -163,7 +161,8 @@ fn builder(limits: &Limits, activity: &Arc<Activity>) -> Builder<TokioExecutor> 
         .http2()
         .timer(PingTimer(Arc::clone(activity)))
         .max_concurrent_streams(limits.streams_max)
-        .max_pending_accept_reset_streams(RESETS_MAX)
+        // A client may cancel all its streams before the server has seen them. More resets end the connection (CVE-2023-44487).
+        .max_pending_accept_reset_streams(limits.streams_max as usize)
         .max_local_error_reset_streams(OWN_RESETS_MAX)
         .max_header_list_size(HEAD_BUFFER_BYTES)
         .keep_alive_interval(PING_INTERVAL)
@@ -239,6 +238,7 @@ impl ConnectionContext {
         mut closing: watch::Receiver<bool>,
     ) {
         let state @ ServerState { handle, limits, http_metrics, .. } = &*self.dispatcher.server;
+        let _memory = handle.hold_memory(Limits::CONNECTION_BYTES);
         let (_open, activity) =
             (http_metrics.connection(), Activity::new(limits, &self.answers_bytes));
         // A connection that has already ended has no addresses.
@@ -320,7 +320,7 @@ impl ConnectionContext {
                     tracing::debug!(fault = %error, "a connection ended early");
                 }
             }
-            () = activity.in_use.refused(handle.access_changes(), || WallMs(handle.agreed_wall_ms())) => {
+            () = activity.in_use.refused(handle.access_changes(), || WallMs(handle.wall_ms())) => {
                 activity.on_end(DisconnectReason::Refused);
                 tracing::debug!(from = %peer.from, "closed a connection whose access token is no longer valid");
             }
@@ -542,6 +542,34 @@ mod tests {
             assert!(survives(request, Duration::from_secs(9), false).await);
             assert!(!survives(request, Duration::from_secs(11), false).await);
         }
+    }
+
+    /// Whether an HTTP/2 connection survives this many requests that are cancelled before the server reads them.
+    async fn survives_cancelled_requests(count: u32) -> bool {
+        let mut frames = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0".to_vec();
+        for stream in (0..count).map(|index| (2 * index + 1).to_be_bytes()) {
+            // `GET /`, and `RST_STREAM` with the code `CANCEL`.
+            frames.extend([&b"\0\0\x03\x01\x05"[..], &stream, b"\x82\x86\x84"].concat());
+            frames.extend([&b"\0\0\x04\x03\0"[..], &stream, b"\0\0\0\x08"].concat());
+        }
+        let (mut client, server) = tokio::io::duplex(64 << 10);
+        client.write_all(&frames).await.unwrap();
+
+        let limits = Limits::default();
+        let activity = Activity::new(&limits, &SharedLimit::new(usize::MAX));
+        let service = service_fn(|_: hyper::Request<Incoming>| {
+            pending::<Result<hyper::Response<String>, Infallible>>()
+        });
+        let builder = builder(&limits, &activity);
+        let connection = builder.serve_connection(TokioIo::new(server), service);
+        timeout(Duration::from_secs(1), Box::pin(connection)).await.is_err()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_may_cancel_all_its_streams_at_once() {
+        let streams_max = Limits::default().streams_max;
+        assert!(survives_cancelled_requests(streams_max).await);
+        assert!(!survives_cancelled_requests(2 * streams_max).await);
     }
 
     #[cfg(target_os = "linux")]

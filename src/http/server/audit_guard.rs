@@ -97,7 +97,7 @@ impl Drop for AuditGuard {
             }
         };
         if is_audited || record.is_refusal() {
-            record.at = WallMs(self.server.handle.agreed_wall_ms());
+            record.at = WallMs(self.server.handle.wall_ms());
             record.details = details.map(Into::into);
             self.server.audit.record(&self.server.handle, record);
         }

@@ -65,7 +65,7 @@ impl ServerState {
     pub(crate) fn overview(&self) -> Overview {
         let of_tls = self.tls.iter().flat_map(|tls| tls.troubles(&self.handle));
         let of_files = self.operator.iter().flat_map(|operator| operator.troubles());
-        let now = WallMs(self.handle.agreed_wall_ms());
+        let now = WallMs(self.handle.wall_ms());
         let name = || self.handle.status().raft.me.label;
         let of_load = [self.connection_limit.problem(name, now), self.overload.problem(name, now)];
         self.handle
@@ -82,6 +82,6 @@ impl ServerState {
 
     /// Whether a token's time is over. An entry of the log removes it soon, but only if there is a leader.
     pub(crate) fn has_expired(&self, token: &TokenRecord) -> bool {
-        token.expires_at.is_some_and(|at| at.0 <= self.handle.agreed_wall_ms())
+        token.expires_at.is_some_and(|at| at.0 <= self.handle.wall_ms())
     }
 }

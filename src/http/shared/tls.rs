@@ -160,7 +160,7 @@ impl Tls {
     /// The problems of the certificates: one that expires or isn't valid yet, and a change of the cluster key that isn't finished.
     pub(in crate::http) fn troubles(&self, handle: &Handle) -> Vec<Problem> {
         let now = self.now().clone();
-        let (me, now_ms) = (|| handle.status().raft.me.label, handle.agreed_wall_ms());
+        let (me, now_ms) = (|| handle.status().raft.me.label, handle.wall_ms());
         let expiring = now.outside.as_ref().filter(|it| it.renew_at_ms() <= now_ms);
         let expiring = expiring.map(|certificate| expiry(&me(), certificate, now_ms));
         let early = now.outside.as_ref().and_then(|it| it.begins_at_ms().checked_sub(now_ms + 1));

@@ -262,10 +262,7 @@ fn since(sqs: &SqsCall) -> (String, Option<String>) {
 }
 
 fn now(sqs: &SqsCall, attribute: &str) -> (String, Option<String>) {
-    (
-        format!("{ATTRIBUTE}{attribute}"),
-        Some((sqs.call.server.handle.agreed_wall_ms() / 1000).to_string()),
-    )
+    (format!("{ATTRIBUTE}{attribute}"), Some((sqs.call.server.handle.wall_ms() / 1000).to_string()))
 }
 
 pub(super) async fn url(sqs: &SqsCall, request: RawJsonFields) -> Result<Reply, Failure> {

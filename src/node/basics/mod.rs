@@ -1,5 +1,6 @@
 //! Utilities for all other modules of the node. Nothing here depends on other nodes or on the queue's state.
 
+mod agreed_clock;
 mod clock;
 pub(crate) mod codec;
 mod lifecycle;
@@ -8,6 +9,7 @@ mod shared_limit;
 mod threads;
 mod unavailable;
 
+pub(crate) use agreed_clock::{AGREE_MS, AgreedClock, Reading};
 pub(crate) use clock::whole_ms;
 pub use clock::{Clock, MachineClock};
 pub(crate) use lifecycle::{Lifecycle, Phase};

@@ -10,8 +10,8 @@ use crate::{
         basics::{NotAppliedReason, Unavailable},
         job_logs::JobLogs,
         state::{
-            ArchiveQuery, ArchiveStatus, ArchiveUnavailable, Backup, DamagedPayloads, Machine,
-            Statistics,
+            ArchiveQuery, ArchiveStatus, ArchiveUnavailable, Backup, DamagedPayloads, HeldMemory,
+            Machine, Statistics,
         },
     },
     queue::{Filter, JobId, JobNumber, JobView, PayloadBytes, State, StoredPayload},
@@ -138,8 +138,11 @@ impl Handle {
             return Err(Unavailable::NotApplied(NotAppliedReason::NotReady));
         }
         let slot = self.node().backups.enter().map_err(Unavailable::NotApplied)?;
-        let freeze = |machine: &Machine| (machine.state().freeze(), machine.statistics().clone());
+        let freeze = |machine: &Machine| {
+            (machine.state().freeze(), machine.statistics().clone(), machine.hold_copy())
+        };
         let frozen = self.read_machine(consistency, hold, freeze).await?;
+        let copy_weight = frozen.value.2.bytes();
         let runtime = self.shared().lifecycle.runtime();
         let (payloads, mending) = (Arc::clone(&self.node().payloads), runtime.clone());
         let (store, damaged) = (payloads.store(), payloads.store());
@@ -152,13 +155,27 @@ impl Handle {
             *last.silent_voters() = silent;
             bytes
         };
-        Ok(Backup::of(frozen.value, store, repair, on_damage, slot, runtime))
+        let backup = Backup::of(frozen.value, store, repair, on_damage, slot, runtime);
+
+        let health = Arc::clone(&self.node().health);
+        let replica = self.shared().replica.clone();
+        let needs_memory = move || {
+            let weight = replica.look(|machine| machine.state().weight());
+            health.memory().must_free_copy(copy_weight, weight)
+        };
+        self.shared().lifecycle.spawn_until_stopped(backup.abort_if_paused(needs_memory));
+        Ok(backup)
+    }
+
+    /// Tells the memory guard about memory outside the node, such as that of a connection.
+    pub(crate) fn hold_memory(&self, bytes: u64) -> HeldMemory {
+        self.shared().observers.held_memory.hold(bytes)
     }
 
     /// Notes that a backup of this node is complete. The returned task saves the time, and needn't be awaited.
     pub(crate) fn complete_backup(&self) -> JoinHandle<()> {
         let last = Arc::clone(&self.node().backups.last);
-        last.complete(self.agreed_wall_ms());
+        last.complete(self.wall_ms());
         self.shared().lifecycle.runtime().spawn_blocking(move || {
             if let Err(error) = last.save() {
                 tracing::warn!(%error, "could not save the time of the last backup");

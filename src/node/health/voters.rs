@@ -6,7 +6,7 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc, Mutex, MutexGuard,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -24,9 +24,10 @@ use super::{
     memory::{self, MemoryMonitor},
     replicas::{self, ReplicaMonitor},
     slow_disk,
-    wall_clock::{self, ClockSkew, ClockSkewMonitor},
+    wall_clock::{ClockSkew, ClockSkewMonitor},
 };
 use crate::node::{
+    basics::{AGREE_MS, AgreedClock},
     peers::{
         LowMemory, NoResponse, PeerClient, Request, Response, VoterDiskAndClock,
         VoterDiskAndMemory, VoterDiskSpace,
@@ -117,9 +118,8 @@ pub(crate) struct HealthMonitor {
     /// Whether another voter reports [`VoterDiskAndMemory::is_memory_spent`].
     is_memory_spent: AtomicBool,
     wall_clock: watch::Sender<ClockSkew>,
-    /// How far each other voter's clock was ahead of this node's in the last comparison, ms; `None` if that voter didn't
-    /// respond.
-    compared: watch::Sender<Vec<Option<i64>>>,
+    clock: Arc<AgreedClock>,
+    former_leader_lag_ms: AtomicU64,
     clock_wanted: Notify,
     voters: Mutex<BTreeMap<PeerId, VoterHealthRecord>>,
     /// The voters with slow disks, this node included: when they said so, and how long an fsync takes, ms.
@@ -140,7 +140,8 @@ impl HealthMonitor {
             memory,
             is_memory_spent: AtomicBool::default(),
             wall_clock: watch::Sender::default(),
-            compared: watch::Sender::default(),
+            clock: Arc::clone(&shared.agreed_clock),
+            former_leader_lag_ms: AtomicU64::new(AGREE_MS),
             clock_wanted: Notify::new(),
             voters: Mutex::default(),
             slow_disks: Mutex::default(),
@@ -283,34 +284,19 @@ impl HealthMonitor {
         self.wall_clock.subscribe()
     }
 
-    /// How far this node's wall clock is ahead of the median of the voters' clocks, ms. Waits until that is known;
-    /// `None` if it isn't known by the deadline.
-    pub(crate) async fn clock_ahead_ms(&self, deadline: Instant) -> Option<i64> {
+    /// Waits until enough clocks were compared to know the present, or until the deadline.
+    pub(crate) async fn wait_for_present(&self, deadline: Instant) {
+        if self.clock.is_known() {
+            return;
+        }
+        let mut comparisons = self.wall_clock.subscribe();
         self.clock_wanted.notify_one();
-        let mut wall_clock = self.wall_clock.subscribe();
-        let known = wall_clock.wait_for(|known| known.ahead_ms.is_some());
-        timeout_at(deadline, known).await.ok()?.ok()?.ahead_ms
+        _ = timeout_at(deadline, comparisons.wait_for(|_| self.clock.is_known())).await;
     }
 
-    /// How far the wall clock of a former leader may be behind this node's, ms, as a negative number; 0 if none is.
-    /// `ahead_ms` is from [`HealthMonitor::clock_ahead_ms`].
-    pub(crate) fn slowest_leader_ms(&self, ahead_ms: i64) -> i64 {
-        wall_clock::slowest_leader_ms(&self.compared.borrow(), ahead_ms)
-    }
-
-    /// How far each other voter's wall clock is ahead of this node's, ms, in a comparison that began after this call. A
-    /// voter that didn't respond has `None`. Returns `None` if there was no such comparison by the deadline.
-    pub(crate) async fn refresh_clocks(&self, deadline: Instant) -> Option<Vec<Option<i64>>> {
-        let mut compared = self.compared.subscribe();
-        let twice = async {
-            // The first comparison may have begun before this call.
-            for _ in 0..2 {
-                self.clock_wanted.notify_one();
-                compared.changed().await.ok()?;
-            }
-            Some(compared.borrow().clone())
-        };
-        timeout_at(deadline, twice).await.ok()?
+    /// How far the present of a former leader may be behind this node's, ms.
+    pub(crate) fn former_leader_lag_ms(&self) -> u64 {
+        self.former_leader_lag_ms.load(Ordering::Relaxed)
     }
 
     /// Returns when a caller waits for the clocks to be compared.
@@ -319,9 +305,8 @@ impl HealthMonitor {
     }
 
     /// Stores the result of a comparison of the clocks.
-    pub(super) fn judge_clock(&self, verdict: ClockSkew, others: Vec<Option<i64>>) {
-        // Callers that wait for the verdict then read the comparison.
-        self.compared.send_replace(others);
+    pub(super) fn judge_clock(&self, verdict: ClockSkew, former_leader_lag_ms: u64) {
+        self.former_leader_lag_ms.store(former_leader_lag_ms, Ordering::Relaxed);
         self.wall_clock.send_replace(verdict);
     }
 

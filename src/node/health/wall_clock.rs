@@ -1,6 +1,5 @@
-//! Compares the voters' wall clocks (guarantees, rule 4). The leader's wall clock decides when `run_at_ms` has
-//! come. So a voter whose clock is more than a second from the median of the voters' clocks doesn't lead, and says
-//! so until its clock is fixed. Leases never depend on this.
+//! Compares the voters' wall clocks, from which [`AgreedClock`] derives the present (guarantees, rule 4). A voter whose clock is
+//! more than a second from the median of the voters' clocks doesn't lead, and says so until its clock is fixed.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,14 +11,14 @@ use tokio::{
 
 use super::HealthMonitor;
 use crate::node::{
-    basics::{Clock, whole_ms},
+    basics::{AGREE_MS, AgreedClock, Clock as _, Reading, whole_ms},
     peers::{PeerClient, Request, Response},
     shared::Shared,
     state::Machine,
 };
 
 /// A voter whose clock is further than this from the median doesn't lead, ms.
-const ASIDE_MS: u64 = 1_000;
+const ASIDE_MS: u64 = AGREE_MS;
 /// A voter that doesn't lead because of its clock may lead again once the clock is at most this far from the
 /// median, ms. This limit is lower, because a clock on the edge must not cost an election each second.
 const BACK_MS: u64 = 500;
@@ -43,13 +42,6 @@ pub struct ClockSkew {
 }
 
 impl ClockSkew {
-    /// Returns the time by the voters' clocks, ms since the Unix epoch. It is this node's time (`own_ms`), unless the
-    /// voters' clocks say that it is more than a second off.
-    pub fn agreed_ms(self, own_ms: u64) -> u64 {
-        let ahead_ms = self.ahead_ms.filter(|ahead_ms| ahead_ms.unsigned_abs() > ASIDE_MS);
-        own_ms.saturating_add_signed(ahead_ms.unwrap_or(0).saturating_neg())
-    }
-
     /// Decides again whether this node may lead. `others` has how far each other voter's clock is ahead of this
     /// clock, ms; `None` if that voter didn't respond. With an even number of clocks there are two medians, and the nearer
     /// median counts: if two clocks disagree, nobody can say which is wrong, and one voter has to lead. The median
@@ -83,12 +75,15 @@ impl ClockSkew {
     }
 }
 
-/// How far the slowest clock of a voter that could lead is behind this node's clock, ms, as a negative number. `others` is as
-/// in [`ClockSkew::judged`]. An unknown clock may be as far behind the median as a leader's clock can be.
-pub(super) fn slowest_leader_ms(others: &[Option<i64>], ahead_ms: i64) -> i64 {
-    let least_ms = ahead_ms.saturating_neg().saturating_sub_unsigned(ASIDE_MS);
-    let clocks = others.iter().map(|heard| heard.unwrap_or(least_ms).max(least_ms));
-    clocks.chain([0]).min().unwrap_or(0)
+/// How far the present of another leader may be behind this node's, ms. `others` is as in [`ClockSkew::judged`], and
+/// `present_ms` is how far the present is ahead of this machine's clock. A leader uses its own clock only if that agrees with the
+/// others, and an unknown clock may be just close enough.
+fn former_leader_lag_ms(others: &[Option<i64>], present_ms: i64) -> u64 {
+    let median_ms = nearest_median(others.iter().flatten().copied().chain([0]).collect());
+    let least_ms = median_ms.min(present_ms).saturating_sub_unsigned(AGREE_MS);
+    let clocks = others.iter().chain([&Some(0)]);
+    let slowest_ms = clocks.map(|clock| clock.unwrap_or(least_ms).max(least_ms)).min();
+    slowest_ms.map_or(0, |slowest_ms| present_ms.abs_diff(slowest_ms.min(present_ms)))
 }
 
 /// The median of these clocks; of two medians, the nearer to 0.
@@ -101,7 +96,7 @@ fn nearest_median(mut clocks: Vec<i64>) -> i64 {
 /// Asks the voters for their wall clocks.
 #[derive(Debug)]
 pub(super) struct ClockSkewMonitor {
-    clock: Arc<dyn Clock>,
+    clock: Arc<AgreedClock>,
     replica: Replica<Machine>,
     peers: PeerClient,
     health: Arc<HealthMonitor>,
@@ -109,7 +104,7 @@ pub(super) struct ClockSkewMonitor {
 
 impl ClockSkewMonitor {
     pub(super) fn new(shared: &Shared, health: Arc<HealthMonitor>) -> Arc<Self> {
-        let Shared { clock, replica, peers, .. } = shared.clone();
+        let Shared { agreed_clock: clock, replica, peers, .. } = shared.clone();
         Arc::new(Self { clock, replica, peers, health })
     }
 
@@ -119,12 +114,7 @@ impl ClockSkewMonitor {
         let mut reminded_at: Option<Instant> = None;
         loop {
             let before = self.health.wall_clock();
-            let others = self.others().await;
-            let now = match &others {
-                Some(others) => before.judged(others),
-                None => ClockSkew { ahead_ms: None, ..before },
-            };
-            self.health.judge_clock(now, others.unwrap_or_default());
+            let now = self.compare(before).await;
             self.replica.stand_aside(now.is_aside);
             if now.is_aside {
                 if reminded_at.is_none_or(|at| at.elapsed() >= REMINDER) {
@@ -148,8 +138,26 @@ impl ClockSkewMonitor {
         }
     }
 
+    /// Compares the clocks once, and updates the present.
+    async fn compare(self: &Arc<Self>, before: ClockSkew) -> ClockSkew {
+        // All differences refer to this reading, so a jump during the comparison can't distort them.
+        let own = self.clock.read_machine();
+        let Some(others) = self.others(own).await else {
+            let skew = ClockSkew { ahead_ms: None, ..before };
+            self.clock.forget();
+            self.health.judge_clock(skew, AGREE_MS);
+            return skew;
+        };
+        self.clock.compare(own, &others);
+
+        let present_ms = difference_ms(self.clock.wall_ms(), own.at(self.clock.monotonic_ms()));
+        let skew = before.judged(&others);
+        self.health.judge_clock(skew, former_leader_lag_ms(&others, present_ms));
+        skew
+    }
+
     /// See [`ClockSkew::judged`]; `None` if this node isn't a voter.
-    async fn others(self: &Arc<Self>) -> Option<Vec<Option<i64>>> {
+    async fn others(self: &Arc<Self>, own: Reading) -> Option<Vec<Option<i64>>> {
         let status = self.replica.status().borrow().clone();
         let me = status.me.id;
         status.voters.iter().find(|voter| voter.id == me)?;
@@ -157,7 +165,7 @@ impl ClockSkewMonitor {
         for voter in status.voters.into_iter().filter(|voter| voter.id != me) {
             let this = Arc::clone(self);
             asked.spawn(async move {
-                let ahead_ms = this.ahead_of_mine(&voter).await;
+                let ahead_ms = this.ahead_of(own, &voter).await;
                 this.health.note_clock(voter.id, ahead_ms);
                 ahead_ms
             });
@@ -165,14 +173,18 @@ impl ClockSkewMonitor {
         Some(asked.join_all().await)
     }
 
-    async fn ahead_of_mine(&self, voter: &Peer) -> Option<i64> {
-        let (asked_ms, asked_at) = (self.clock.wall_ms(), Instant::now());
+    async fn ahead_of(&self, own: Reading, voter: &Peer) -> Option<i64> {
+        let (asked_ms, asked_at) = (own.at(self.clock.monotonic_ms()), Instant::now());
         let response = self.peers.ask(voter, Request::WallClock.encode(), RESPONSE_TIMEOUT).await;
         let round_trip = asked_at.elapsed();
         let Ok(Response::WallClock { wall_ms }) = response else { return None };
         let mine_ms = asked_ms.saturating_add(whole_ms(round_trip / 2));
-        Some(i64::try_from(i128::from(wall_ms) - i128::from(mine_ms)).unwrap_or(i64::MAX))
+        Some(difference_ms(wall_ms, mine_ms))
     }
+}
+
+fn difference_ms(later_ms: u64, earlier_ms: u64) -> i64 {
+    later_ms.checked_signed_diff(earlier_ms).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]
@@ -198,15 +210,6 @@ mod tests {
     fn of_two_clocks_that_disagree_either_may_lead() {
         assert_eq!(judged(&[60_000]), ClockSkew { ahead_ms: Some(0), is_aside: false });
         assert_eq!(judged(&[-60_000]), ClockSkew { ahead_ms: Some(0), is_aside: false });
-    }
-
-    #[test]
-    fn times_come_from_the_others_if_this_clock_is_an_hour_off() {
-        let hour = 3_600_000;
-        assert_eq!(judged(&[-hour, -hour]).agreed_ms(10_000_000), 6_400_000);
-        assert_eq!(judged(&[hour, hour]).agreed_ms(10_000_000), 13_600_000);
-        assert_eq!(judged(&[900, 900]).agreed_ms(10_000_000), 10_000_000);
-        assert_eq!(ClockSkew::default().agreed_ms(10_000_000), 10_000_000);
     }
 
     #[test]
@@ -257,11 +260,12 @@ mod tests {
 
     #[test]
     fn a_former_leader_was_at_most_a_second_behind_the_median() {
-        assert_eq!(slowest_leader_ms(&heard(&[-300, 200]), 0), -300);
-        assert_eq!(slowest_leader_ms(&heard(&[100, 200]), -100), 0);
-        assert_eq!(slowest_leader_ms(&[Some(-300), None], 150), -1_150, "it didn't respond");
-        assert_eq!(slowest_leader_ms(&heard(&[-3_600_000, 10]), 0), -1_000, "it can't have led");
-        assert_eq!(slowest_leader_ms(&[], 0), 0, "the only voter");
+        assert_eq!(former_leader_lag_ms(&heard(&[-300, 200]), 0), 300);
+        assert_eq!(former_leader_lag_ms(&heard(&[100, 200]), 0), 0);
+        assert_eq!(former_leader_lag_ms(&[Some(-300), None], 0), 1_000, "it didn't respond");
+        assert_eq!(former_leader_lag_ms(&heard(&[-3_600_000, 10]), 0), 1_000, "it can't have led");
+        assert_eq!(former_leader_lag_ms(&[Some(-3_600_000), None], -3_600_000), 1_000);
+        assert_eq!(former_leader_lag_ms(&[], 0), 0, "the only voter");
     }
 
     #[test]

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::{
     node::{
-        basics::{Lifecycle, codec},
+        basics::{AgreedClock, Lifecycle, codec},
         health::{HealthMonitor, UpgradeTracker},
         request::{ClusterClock, EncodedCommands, RequestExecutor, TimeBetweenTerms},
         routing::Routing,
@@ -54,6 +54,7 @@ pub(in crate::node) struct TermStart {
     replica: Replica<Machine>,
     log: Arc<dyn EntryWriter>,
     lifecycle: Lifecycle,
+    agreed_clock: Arc<AgreedClock>,
     routing: Arc<Routing>,
     health: Arc<HealthMonitor>,
     upgrade: Arc<UpgradeTracker>,
@@ -72,10 +73,20 @@ impl TermStart {
         requests: &Arc<RequestExecutor>,
         founds_closed: bool,
     ) -> Self {
-        let Shared { replica, lifecycle, .. } = shared.clone();
+        let Shared { replica, lifecycle, agreed_clock, .. } = shared.clone();
         let (routing, requests) = (Arc::clone(routing), Arc::clone(requests));
         let (health, upgrade) = (Arc::clone(health), Arc::clone(upgrade));
-        Self { replica, log, lifecycle, routing, health, upgrade, requests, founds_closed }
+        Self {
+            replica,
+            log,
+            lifecycle,
+            agreed_clock,
+            routing,
+            health,
+            upgrade,
+            requests,
+            founds_closed,
+        }
     }
 
     /// Starts a term as the leader. Requests may come afterwards. The first entries may not be committed yet, but they come
@@ -91,6 +102,12 @@ impl TermStart {
         // The clock begins afterwards, because no worker can renew its lease meanwhile.
         let switch = if is_new { None } else { self.wait_until_servable(term).await };
 
+        // This waits only if the node has just started. Its own clock may be wrong.
+        self.health.wait_for_present(Instant::now() + CLOCK_TIMEOUT).await;
+        if !is_new {
+            self.agreed_clock.note_passed(last_stamp.wall.0);
+        }
+
         // A restarted node has only just applied its log, so it can't tell how long the queue was idle. Before a switch, no
         // leader has made up for that restart yet.
         let knows_idle_time = self.routing.has_caught_up() && switch.is_none();
@@ -101,14 +118,11 @@ impl TermStart {
         }
 
         let Some(lost) = self.clock().lost(term) else { return };
-        let lost_ms = self.measure(lost).await;
-        let take_over = lost_ms.map(|lost_ms| Command::TakeOver(BeginTerm { term, lost_ms }));
+        let take_over = Command::TakeOver(BeginTerm { term, lost_ms: self.lost_ms(lost) });
         if let Some(version) = switch {
             // In one entry, because requests may already be waiting for the switch.
-            let commands: Vec<_> =
-                [Command::Switch(version)].into_iter().chain(take_over).collect();
-            self.commit(term, &commands).await;
-        } else if let Some(take_over) = take_over {
+            self.commit(term, &[Command::Switch(version), take_over]).await;
+        } else {
             self.append(term, &[take_over]).await;
         }
     }
@@ -193,16 +207,13 @@ impl TermStart {
         }
     }
 
-    /// The lost time, ms; `None` if it is unknown.
-    async fn measure(&self, lost: TimeBetweenTerms) -> Option<i64> {
+    /// The time without a leader that has certainly passed, ms.
+    fn lost_ms(&self, lost: TimeBetweenTerms) -> i64 {
         match lost {
-            TimeBetweenTerms::Counted(ms) => Some(i64::try_from(ms).unwrap_or(i64::MAX)),
-            TimeBetweenTerms::ByWall(0) => Some(0),
-            // Another voter wrote the last entry. If its clock is behind this one's, less time was lost than it seems.
+            TimeBetweenTerms::Counted(ms) => i64::try_from(ms).unwrap_or(i64::MAX),
+            // Another voter wrote the last entry. If its present is behind this one's, less time was lost than it seems.
             TimeBetweenTerms::ByWall(ms) => {
-                let ahead_ms = self.health.clock_ahead_ms(Instant::now() + CLOCK_TIMEOUT).await?;
-                let last_leader_ms = self.health.slowest_leader_ms(ahead_ms);
-                Some(ms.saturating_add(last_leader_ms).max(0))
+                ms.saturating_sub_unsigned(self.health.former_leader_lag_ms()).max(0)
             }
         }
     }

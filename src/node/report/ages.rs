@@ -29,7 +29,7 @@ impl JobAndWorkerAges {
         };
         Self {
             workers: Arc::clone(node.claims.workers()),
-            now: WallMs(node.agreed_wall_ms()),
+            now: WallMs(node.shared.clock.wall_ms()),
             alive: members.into_iter().filter(is_alive).map(|member| member.name).collect(),
         }
     }

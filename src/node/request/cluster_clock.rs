@@ -29,7 +29,7 @@ struct ClockBase {
 pub(crate) enum TimeBetweenTerms {
     /// The node was running and counted the time, ms.
     Counted(u64),
-    /// The node wasn't running. Its wall clock was this far ahead of the last entry's, ms.
+    /// The node wasn't running. The present was this far ahead of the last entry's time, ms.
     ByWall(i64),
 }
 

@@ -2,13 +2,11 @@
 //!
 //! ```text
 //!   state: the next time of each schedule ─▶ Scheduler (on the leader): is it due? ─▶ Command::Fire, one entry
-//!             ScheduleClock: the current time ┘      └── Calendar: all times that have passed, and the next
+//!               AgreedClock: the current time ┘      └── Calendar: all times that have passed, and the next
 //! ```
 
 mod calendar;
-mod schedule_clock;
 mod scheduler;
 
 pub use calendar::{Calendar, InvalidRecurrence};
-pub(super) use schedule_clock::ScheduleClock;
 pub(super) use scheduler::Scheduler;

@@ -9,15 +9,17 @@ use std::{
 use raft::Replica;
 use tokio::time::{Instant, sleep};
 
-use super::{
-    calendar::{Calendar, job_at},
-    schedule_clock::ScheduleClock,
-};
+use super::calendar::{Calendar, job_at};
 use crate::{
-    node::{request::RequestExecutor, state::Machine},
+    node::{
+        basics::{AgreedClock, Clock as _},
+        request::RequestExecutor,
+        shared::Shared,
+        state::Machine,
+    },
     queue::{
-        Command, FireSchedule, JobId, MADE_BYTES_MAX, MissedRunPolicy, OverlapPolicy, Schedule,
-        ScheduleName, WallMs,
+        Command, FireSchedule, JobId, MADE_BYTES_MAX, MissedRunPolicy, OverlapPolicy, Recurrence,
+        Schedule, ScheduleName, WallMs,
     },
 };
 
@@ -26,6 +28,8 @@ use crate::{
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How many schedules one check handles.
 const DUE_MAX: usize = 200;
+/// How many schedules one check reviews for a wrong next run.
+const REVIEWED_MAX: usize = 50;
 /// How long the commands of a check may take. The next check repeats commands that were lost.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause before a schedule is tried again whose job was refused.
@@ -40,7 +44,7 @@ const COUNTED_MAX: usize = 1000;
 /// Adds the jobs of schedules at their times.
 #[derive(Debug)]
 pub(in crate::node) struct Scheduler {
-    present: Arc<ScheduleClock>,
+    clock: Arc<AgreedClock>,
     replica: Replica<Machine>,
     requests: Arc<RequestExecutor>,
     /// The schedules whose jobs were refused or whose times can't be computed, and when to try them again.
@@ -48,24 +52,55 @@ pub(in crate::node) struct Scheduler {
 }
 
 impl Scheduler {
-    pub(in crate::node) fn new(
-        replica: Replica<Machine>,
-        present: Arc<ScheduleClock>,
-        requests: Arc<RequestExecutor>,
-    ) -> Self {
-        Self { present, replica, requests, refused: Mutex::default() }
+    pub(in crate::node) fn new(shared: &Shared, requests: Arc<RequestExecutor>) -> Self {
+        let Shared { agreed_clock: clock, replica, .. } = shared.clone();
+        Self { clock, replica, requests, refused: Mutex::default() }
     }
 
     /// Adds jobs until the future is dropped.
     pub(in crate::node) async fn run(self: Arc<Self>) {
+        let mut review_position = 0;
+        let mut review_at = Instant::now();
         loop {
-            let mut pause = CHECK_INTERVAL;
-            if let Some(now) = self.present.now().await {
-                self.keep(now).await;
-                pause = self.until_next(now).min(CHECK_INTERVAL);
+            let now = WallMs(self.clock.wall_ms());
+            self.keep(now).await;
+
+            // A present that may be late would bring back runs that have had their jobs.
+            if review_at <= Instant::now() && self.clock.is_agreed() {
+                review_position = self.review(review_position).await;
+                review_at = Instant::now() + CHECK_INTERVAL;
             }
-            sleep(pause).await;
+            sleep(self.until_next(now).min(CHECK_INTERVAL)).await;
         }
+    }
+
+    /// Corrects the next runs that a wrong clock has set too late, in some schedules from this position on. Returns the
+    /// position at which to continue.
+    async fn review(&self, position: usize) -> usize {
+        let next_runs: Vec<_> = self.replica.look(|machine| {
+            let schedules = machine.state().schedules().skip(position).take(REVIEWED_MAX);
+            let next_run = |schedule: &Schedule| schedule.next.filter(|_| !schedule.is_paused);
+            schedules
+                .map(|schedule| (schedule.name.clone(), schedule.times.clone(), next_run(schedule)))
+                .collect()
+        });
+        let next_position =
+            if next_runs.len() < REVIEWED_MAX { 0 } else { position + REVIEWED_MAX };
+
+        let now = WallMs(self.clock.wall_ms());
+        let corrections = next_runs
+            .into_iter()
+            .filter_map(|(name, times, next_run)| correction(name, &times, next_run?, now));
+        let commands: Vec<_> = corrections.map(|fire| Command::Fire(Box::new(fire))).collect();
+        if !commands.is_empty() {
+            tracing::warn!(
+                schedules = commands.len(),
+                "correcting next runs that a wrong clock has set"
+            );
+            // A later review repeats commands that were lost.
+            _ = self.requests.submit(&commands, Instant::now() + COMMIT_TIMEOUT).await;
+        }
+        next_position
     }
 
     /// The time until the next schedule is due.
@@ -115,6 +150,30 @@ impl Scheduler {
     fn refused(&self) -> MutexGuard<'_, BTreeMap<ScheduleName, Instant>> {
         self.refused.lock().expect("nothing panics while the schedules are locked")
     }
+}
+
+/// The command that moves a schedule's next run back, if waiting for it would skip a run. A run within [`LATE_MS`] doesn't
+/// count, because another leader's clock may have been slightly ahead.
+fn correction(
+    schedule: ScheduleName,
+    times: &Recurrence,
+    next_run: WallMs,
+    now: WallMs,
+) -> Option<FireSchedule> {
+    let soon = WallMs(now.0.saturating_add(LATE_MS));
+    if next_run <= soon {
+        return None;
+    }
+
+    let calendar = Calendar::of(times).ok()?;
+    let is_skipping = calendar.next_after(soon)? < next_run;
+    is_skipping.then(|| FireSchedule {
+        schedule,
+        from: next_run,
+        times: Vec::new(),
+        missed: 0,
+        next: calendar.next_after(now),
+    })
 }
 
 /// The first of these commands, as far as their jobs fit one entry. The last one may end before its schedule has caught up. The
@@ -181,7 +240,7 @@ fn fire_of(schedule: &Schedule, now: WallMs) -> Option<FireSchedule> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::queue::{Conditions, NewJob, Recurrence};
+    use crate::queue::{Conditions, NewJob};
 
     fn schedule(missed: MissedRunPolicy) -> Schedule {
         Schedule {
@@ -197,6 +256,21 @@ mod tests {
             added: 0,
             skipped: 0,
         }
+    }
+
+    #[test]
+    fn only_a_next_run_that_would_skip_another_is_corrected() {
+        const HOUR_MS: u64 = 3_600_000;
+        let corrected = |next_run_ms, now_ms| {
+            let name = ScheduleName::parse("s").unwrap();
+            let fire =
+                correction(name, &Recurrence::Every(HOUR_MS), WallMs(next_run_ms), WallMs(now_ms));
+            fire.map(|fire| (fire.next, fire.times.len()))
+        };
+
+        assert_eq!(corrected(9 * HOUR_MS, HOUR_MS + 5), Some((Some(WallMs(2 * HOUR_MS)), 0)));
+        assert_eq!(corrected(2 * HOUR_MS, HOUR_MS + 5), None);
+        assert_eq!(corrected(2 * HOUR_MS, HOUR_MS - 900), None, "the last run was a little early");
     }
 
     fn kept(missed: MissedRunPolicy, now: u64) -> (Vec<u64>, u64, u64) {

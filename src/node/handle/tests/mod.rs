@@ -1,5 +1,6 @@
 //! Real nodes in this process, over loopback and temporary directories.
 
+mod clocks;
 mod cluster;
 mod failover;
 mod founding;

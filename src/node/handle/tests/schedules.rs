@@ -9,6 +9,10 @@ use crate::{
 
 /// Sets a schedule whose first time has come.
 fn due(name: &str, times: Recurrence) -> Command {
+    with_next_run(name, times, 1)
+}
+
+fn with_next_run(name: &str, times: Recurrence, next_ms: u64) -> Command {
     let set = SetSchedule {
         schedule: ScheduleName::parse(name).unwrap(),
         times,
@@ -17,7 +21,7 @@ fn due(name: &str, times: Recurrence) -> Command {
         missed: MissedRunPolicy::Last,
         overlap: OverlapPolicy::Add,
         is_paused: None,
-        next: Some(queue::WallMs(1)),
+        next: Some(queue::WallMs(next_ms)),
     };
     let action = Action::SetSchedule(Box::new(set));
     Command::Operate(Operation { request_id: RequestId::parse(name).unwrap(), action })
@@ -46,5 +50,21 @@ async fn a_schedule_in_an_unknown_time_zone_pauses_alone() {
     .await;
     let log = std::fs::read_to_string(log.path()).unwrap();
     assert_eq!(log.matches("cannot compute the times of a schedule").count(), 1, "{log}");
+    cluster.end().await;
+}
+
+#[tokio::test]
+async fn a_schedule_recovers_from_a_next_run_that_a_wrong_clock_has_set() {
+    let cluster = Cluster::of(1).await;
+    let node = cluster.node(0);
+    let tomorrow_ms = node.wall_ms() + 86_400_000;
+    submit(node, with_next_run("often", Recurrence::Every(20), tomorrow_ms)).await.result.unwrap();
+
+    let often = ScheduleName::parse("often").unwrap();
+    eventually("the schedule adds a job", async || {
+        let added = |state: &State| state.schedule(&often).map(|schedule| schedule.added);
+        node.read(Consistency::Stale, HOLD, added).await.unwrap().value > Some(0)
+    })
+    .await;
     cluster.end().await;
 }

@@ -233,18 +233,24 @@ fn clock(voter: &VoterStatus) -> Option<Problem> {
     Some(Problem::new(ProblemCode::ClockOff, Severity::Warning, label, &headline, text, remedy))
 }
 
-/// With only two clocks, nobody can tell which clock is wrong.
+/// Without a majority for either clock, nobody can tell which is wrong.
 fn clocks_apart(seen: &Observations) -> Option<Problem> {
-    let off = |voter: &&VoterStatus| voter.clock_ms.is_some_and(|ms| ms.unsigned_abs() > APART_MS);
-    let [me, other] = &seen.voters[..] else { return None };
-    let voter = [me, other].into_iter().find(off)?;
-    let between = apart(voter.clock_ms?.unsigned_abs());
+    let clocks = seen.voters.iter().filter_map(|voter| voter.clock_ms.map(|ms| (voter, ms)));
+    let (off, agreeing): (Vec<_>, Vec<_>) = clocks
+        .filter(|(voter, _)| !voter.is_me)
+        .partition(|(_, offset_ms)| offset_ms.unsigned_abs() > APART_MS);
+    let &(other, offset_ms) = off.first()?;
+    if 2 * (agreeing.len() + 1) > seen.voters.len() {
+        return None;
+    }
+
+    let between = apart(offset_ms.unsigned_abs());
     let text = format!(
-        "The wall clocks of {} and {} differ by {between}. Schedules and delayed jobs follow the leader's clock.",
-        me.label, other.label
+        "The wall clocks of {} and {} differ by {between}. Until a majority agrees, schedules and delayed jobs may be late.",
+        seen.me.label, other.label
     );
-    let remedy = "Correct the wrong clock and synchronize both machines (NTP).".to_owned();
-    let headline = format!("The clocks of the two voters differ by {between}");
+    let remedy = "Correct the wrong clock and synchronize all machines (NTP).".to_owned();
+    let headline = format!("The clocks of two voters differ by {between}");
     Some(Problem::new(ProblemCode::ClockOff, Severity::Warning, "", &headline, text, remedy))
 }
 
@@ -450,6 +456,9 @@ mod tests {
         two.voters[1].clock_ms = Some(-9_000);
         let [(_, text)] = &texts(&two)[..] else { panic!("one") };
         assert!(text.starts_with("The wall clocks of n1 and n2 differ by 9 s"), "{text}");
+        let mut three = seen_by("n1", ["n1", "n2", "n3"]);
+        three.voters[1].clock_ms = Some(-9_000);
+        assert_eq!(texts(&three).len(), 1, "the third clock is unknown");
     }
 
     #[test]

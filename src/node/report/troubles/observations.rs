@@ -178,7 +178,7 @@ impl Observations {
         voters.sort_by(|one, other| one.label.cmp(&other.label));
         let failing = shared.observers.failures().runs().clone().into_iter().collect();
         let missing_tasks = shared.observers.failures().missing_tasks.by_queue();
-        let here = WallMs(node.agreed_wall_ms());
+        let here = WallMs(node.shared.clock.wall_ms());
         let (now, dead_letters, late) = shared.replica.look(|machine| {
             let state = machine.state();
             let now = state.wall().max(here);
