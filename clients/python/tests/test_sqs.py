@@ -4,6 +4,7 @@ import os
 import re
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import boto3
@@ -81,6 +82,41 @@ def test_boto3_raises_its_own_errors(own_server):
     own_server.revoke("tests")
     with pytest.raises(ClientError, match="InvalidClientTokenId"):
         sqs.list_queues()
+
+
+@pytest.mark.parametrize("is_batch", [False, True])
+def test_boto3_slows_down_for_a_full_queue(own_server, is_batch):
+    producer, consumer = (boto3.Session().client("sqs") for _ in range(2))
+    url = producer.create_queue(QueueName="mail")["QueueUrl"]
+    own_server.operate("set-queue", "mail", "--max-jobs", "1")
+    received, refusals = [], []
+
+    def consume():
+        [message] = consumer.receive_message(QueueUrl=url, WaitTimeSeconds=20)["Messages"]
+        consumer.delete_message(QueueUrl=url, ReceiptHandle=message["ReceiptHandle"])
+        received.append(message["Body"])
+
+    def on_response(response, **_):
+        http, parsed = response
+        if http.status_code == 503:
+            refusals.append((parsed["Error"]["Code"], http.headers["x-amz-retry-after"]))
+            if len(refusals) == 2:
+                consume()
+
+    producer.meta.events.register_first("needs-retry.sqs", on_response)
+    began = time.monotonic()
+    if is_batch:
+        entries = [{"Id": body, "MessageBody": body} for body in "ab"]
+        assert len(producer.send_message_batch(QueueUrl=url, Entries=entries)["Successful"]) == 2
+    else:
+        for body in "ab":
+            producer.send_message(QueueUrl=url, MessageBody=body)
+
+    assert refusals == [("RequestThrottled", "1000"), ("RequestThrottled", "5000")]
+    # The former default ignores the header, and has more attempts instead.
+    assert time.monotonic() - began >= 6 or producer.meta.config.retries["mode"] == "legacy"
+    consume()
+    assert received == ["a", "b"]
 
 
 # smoothmq#32

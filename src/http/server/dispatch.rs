@@ -30,7 +30,7 @@ use crate::{
             Activity, ConnectionAddresses, TrackedBody, host, is_passed_on, without_port,
         },
         shared::{Caller, ServerState},
-        sqs::{self, SqsRouter},
+        sqs::{self, SdkAttempt, SqsRouter},
     },
     node::{CallerId, Handle, Unavailable},
     queue::{Rev, TokenRecord},
@@ -101,6 +101,7 @@ impl Dispatcher {
         let id = request_id(request.headers(), &self.server.handle);
         let (from, peer) = (peer.from, caller(peer, request.headers()));
         let sqs_route = self.sqs_router.find(&method, request.headers());
+        let sdk_attempt = sqs_route.and_then(|_| SdkAttempt::of(request.headers()));
         let refuse = |failure: Failure| {
             Box::new(if sqs_route.is_some() { sqs::refusal(failure) } else { failure.into() })
         };
@@ -192,6 +193,9 @@ impl Dispatcher {
         if sqs_route.is_some() {
             response.headers_mut().insert(X_AMZN_REQUEST_ID, id.clone());
         }
+        if let Some(attempt) = sdk_attempt {
+            attempt.extend_pause(&mut response);
+        }
         self.stamp(response.headers_mut(), id);
         TrackedBody::wrap(response, in_flight)
     }
@@ -230,13 +234,7 @@ impl Dispatcher {
     ) -> Result<Caller, Failure> {
         let server = &self.server;
         let caller = check(server, peer, route, headers, signer).await?;
-        server.rate_limits.take(&caller, route.path, request_bytes).map_err(|error| {
-            if route.path.starts_with("/sqs/") {
-                sqs::named("RequestThrottled", error)
-            } else {
-                error.into()
-            }
-        })?;
+        server.rate_limits.take(&caller, route.path, request_bytes)?;
         // Only a server with the cluster key can take part in closing the cluster.
         if server.tls.is_some() && !route.scopes.is_empty() {
             // SDKs for SQS sign with a dummy key, too.

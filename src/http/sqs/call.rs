@@ -12,6 +12,7 @@ use tls::AwsAuthorizationHeader;
 use super::{
     errors::{invalid, no_queue},
     fields::RawJsonFields,
+    retries::SdkAttempt,
 };
 use crate::{
     http::{
@@ -36,6 +37,7 @@ pub(super) struct SqsCall {
     pub(super) call: Call,
     /// The id that the SDK sends with each retry of the call.
     pub(super) invocation: Option<String>,
+    attempt: Option<SdkAttempt>,
     /// The header `X-Amzn-Trace-Id`.
     pub(super) trace: Option<String>,
     /// The scheme and the host that the client called.
@@ -53,6 +55,7 @@ impl FromRequest for SqsCall {
         let invocation = header("amz-sdk-invocation-id")
             .or_else(|| header("aws-sdk-invocation-id"))
             .map(str::to_owned);
+        let attempt = SdkAttempt::of(headers);
         let trace =
             header("x-amzn-trace-id").filter(|it| it.len() <= TRACE_BYTES_MAX).map(str::to_owned);
         let is_encrypted = arrival.peer.is_encrypted
@@ -69,6 +72,7 @@ impl FromRequest for SqsCall {
         Ok(Self {
             call: Call::of(arrival).await?,
             invocation,
+            attempt,
             trace,
             origin,
             authorization,
@@ -104,6 +108,11 @@ impl SqsCall {
         let invocation =
             self.invocation.clone().unwrap_or_else(|| self.call.server.handle.fresh_id());
         format!("{} {invocation}", self.call.caller.name().map_or("", |name| name.as_str()))
+    }
+
+    /// Whether the SDK has another attempt for this call, which will have the same identity.
+    pub(super) fn can_be_retried(&self) -> bool {
+        self.invocation.is_some() && self.attempt.is_some_and(|attempt| !attempt.is_last())
     }
 
     /// The name in a URL or an ARN, unless the caller can't have such a queue. All other parts are ignored.

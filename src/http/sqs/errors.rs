@@ -6,6 +6,7 @@ use hyper::{
 };
 use serde_json::{Value, json};
 
+use super::retries::X_AMZ_RETRY_AFTER;
 use crate::{
     http::answer::{Failure, Reply, Response},
     queue::QueueName,
@@ -64,7 +65,12 @@ struct SqsError<'error> {
 impl<'error> SqsError<'error> {
     fn of(error: &'error ApiError) -> Self {
         let (status, name) = match error.code {
-            // SDKs retry these by themselves.
+            // SDKs retry every 503. A retry after throttling uses a third as much of their retry budget.
+            Code::QueueFull
+            | Code::RateLimited
+            | Code::TooManyWaiters
+            | Code::DiskFull
+            | Code::MemoryFull => (StatusCode::SERVICE_UNAVAILABLE, "RequestThrottled"),
             _ if error.retryable || error.code == Code::OutcomeUnknown => {
                 (StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable")
             }
@@ -108,6 +114,9 @@ pub(crate) fn refusal(failure: Failure) -> Response {
         X_AMZN_QUERY_ERROR,
         HeaderValue::from_str(&format!("{code};{blamed}")).expect("our codes are ASCII"),
     );
+    if let Some(retry_after_ms) = error.retry_after_ms() {
+        headers.insert(X_AMZ_RETRY_AFTER, retry_after_ms.into());
+    }
     if closes_connection {
         headers.insert(CONNECTION, HeaderValue::from_static("close"));
     }

@@ -13,9 +13,11 @@ mod handles;
 mod move_task;
 mod queues;
 mod receive;
+mod retries;
 mod routes;
 mod send;
 mod settings;
 
 pub(crate) use errors::{named, refusal};
+pub(crate) use retries::SdkAttempt;
 pub(crate) use routes::{SqsRouter, X_AMZ_TARGET, only_reads};

@@ -99,12 +99,22 @@ pub(super) async fn send_batch(sqs: &SqsCall, request: RawJsonFields) -> Result<
     for (outcome, _) in done.iter().flatten() {
         check_duplicate(sqs, &queue, outcome).await?;
     }
-    let done = done.into_iter();
-    Ok(batch_response(
-        &ids,
-        done.map(|done| done.and_then(|(outcome, sent)| sent.after(outcome, &queue))).collect(),
-        true,
-    ))
+
+    let mut results: Vec<_> = done
+        .into_iter()
+        .map(|done| done.and_then(|(outcome, sent)| sent.after(outcome, &queue)))
+        .collect();
+
+    // SDKs retry calls, but never entries. So an entry that may succeed later fails the call, unless the caller would then
+    // send the added entries again as new messages.
+    let is_safe_to_repeat = sqs.can_be_retried() || results.iter().all(Result::is_err);
+    let retryable = results
+        .iter()
+        .position(|result| result.as_ref().is_err_and(|failure| failure.error.retryable));
+    if is_safe_to_repeat && let Some(index) = retryable {
+        results.remove(index)?;
+    }
+    Ok(batch_response(&ids, results, true))
 }
 
 /// Makes the SDK retry if a message counted as a duplicate only because this server hadn't seen a purge yet.

@@ -2,6 +2,7 @@
 //!
 //! A comment such as `elasticmq#354` names a public report about another server. Its test holds the right answer.
 
+mod backpressure;
 mod keys;
 mod messages;
 mod pairs;

@@ -245,6 +245,6 @@ async fn the_body_of_a_call_that_waits_for_a_leader_counts_towards_the_limit() {
     let headers = [("X-Amz-Target", "AmazonSQS.GetQueueUrl"), ("X-Queue-Hold-Ms", "20000")];
     let call = || site.send("POST", "/", &headers, body.as_bytes());
     let first = tokio::select! { reply = call() => reply, reply = call() => reply };
-    assert_eq!(code(&first, 503), "ServiceUnavailable");
+    assert_eq!(code(&first, 503), "RequestThrottled");
     assert!(first.json()["message"].as_str().unwrap().contains("too many large requests"));
 }
