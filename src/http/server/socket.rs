@@ -85,8 +85,7 @@ impl ClientSocket {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         // Boxed, so that a connection doesn't keep its size.
-        let handshake = Box::pin(TlsAcceptor::from(tls.config()).accept(socket));
-        let socket = server.overload.watch(handshake, || server.handle.note_busy()).await?;
+        let socket = Box::pin(TlsAcceptor::from(tls.config()).accept(socket)).await?;
         Ok(Self::Tls(Box::new(socket)))
     }
 

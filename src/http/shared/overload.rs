@@ -1,13 +1,12 @@
-//! Notices that callers wait for this server: as the problem `overloaded`, and as a reason not to call workers gone.
+//! Reports the problem `overloaded` while callers wait for this server.
 
 use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
-use super::turns::LONG_WAIT;
 use crate::{
     node::{Problem, ProblemCode, Severity},
     queue::WallMs,
@@ -17,18 +16,11 @@ use crate::{
 const GAP: Duration = Duration::from_secs(10);
 /// Long waits within less than this come from one stall, and are no problem.
 const PROBLEM_AFTER: Duration = Duration::from_secs(1);
-/// This many slow handshakes at once mean that many clients connect together.
-const CROWD: usize = 8;
-/// How long a crowd counts. One that lasts longer consists of distant or idle clients.
-const CROWD_COUNTS_FOR: Duration = Duration::from_secs(10);
 
-/// Remembers long waits for turns, and slow handshakes.
+/// Remembers long waits for turns.
 #[derive(Debug, Default)]
 pub(crate) struct OverloadMonitor {
     long_waits: Episode,
-    crowds: Episode,
-    /// Each slow handshake holds a clone.
-    slow_handshakes: Arc<()>,
 }
 
 /// The first and the last time of something that happens repeatedly.
@@ -42,28 +34,6 @@ impl OverloadMonitor {
         if before < PROBLEM_AFTER && now >= PROBLEM_AFTER {
             tracing::warn!("overloaded: adds and new connections wait for CPU time");
         }
-    }
-
-    /// Runs a handshake. Calls back while it is one of a new crowd of slow handshakes.
-    pub(crate) async fn watch<T>(
-        &self,
-        handshake: impl Future<Output = T>,
-        on_crowd: impl Fn(),
-    ) -> T {
-        tokio::pin!(handshake);
-        if let Ok(done) = timeout(LONG_WAIT, &mut handshake).await {
-            return done;
-        }
-        let slow = Arc::clone(&self.slow_handshakes);
-        let check = || {
-            if Arc::strong_count(&slow) > CROWD && self.crowds.note().1 < CROWD_COUNTS_FOR {
-                on_crowd();
-            }
-        };
-        check();
-        let done = handshake.await;
-        check();
-        done
     }
 
     /// The problem, if callers have waited long recently. `name` returns the server's name.
@@ -105,7 +75,7 @@ impl Episode {
 
 #[cfg(test)]
 mod tests {
-    use tokio::{task::JoinSet, time::sleep};
+    use tokio::time::sleep;
 
     use super::*;
 
@@ -120,27 +90,5 @@ mod tests {
         }
         sleep(GAP).await;
         assert_eq!(since(), None);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn only_a_new_crowd_of_slow_handshakes_counts() {
-        let monitor = Arc::new(OverloadMonitor::default());
-        let is_crowd = async |count: usize, ms: u64| {
-            let (mut handshakes, seen) = (JoinSet::new(), Arc::new(std::sync::OnceLock::new()));
-            for _ in 0..count {
-                let (monitor, seen) = (Arc::clone(&monitor), Arc::clone(&seen));
-                let handshake = sleep(Duration::from_millis(ms));
-                handshakes
-                    .spawn(async move { monitor.watch(handshake, || _ = seen.set(())).await });
-            }
-            handshakes.join_all().await;
-            seen.get().is_some()
-        };
-        assert!(!is_crowd(100, 149).await && !is_crowd(7, 4000).await);
-        for expected in [true, true, true, false, false] {
-            assert_eq!(is_crowd(8, 4000).await, expected);
-        }
-        sleep(GAP).await;
-        assert!(is_crowd(8, 200).await);
     }
 }
