@@ -4,13 +4,16 @@
 //! forward, a job whose time is skipped runs right after the gap. When the clock goes back, a job at a fixed time runs
 //! only once. Jobs that repeat every few minutes or hours follow the clock as it is.
 
+use std::iter::successors;
+
 use croner::{
-    Cron,
+    Cron, JobType,
     parser::{CronParser, FixedTimeRule},
 };
 use jiff::{
-    Timestamp, ZonedDateTime,
-    tz::{self, TimeZone, TimeZoneDatabase},
+    SignedDuration, Timestamp, ZonedDateTime,
+    civil::DateTime,
+    tz::{self, AmbiguousOffset, TimeZone, TimeZoneDatabase},
 };
 use tokio::{
     runtime::{Handle, RuntimeFlavor},
@@ -25,6 +28,10 @@ pub struct Calendar(CalendarRule);
 
 #[derive(Debug, Clone)]
 enum CalendarRule {
+    /// An expression that names its times of day. croner searches only local times here, because with a zone it drops a
+    /// skipped time if the gap ends on another day.
+    FixedTimes(Box<Cron>, TimeZone),
+    /// An expression that repeats within a day.
     Cron(Box<Cron>, TimeZone),
     Every(u64),
 }
@@ -65,16 +72,25 @@ impl Calendar {
             let reason = "must be the name of a time zone, such as `Europe/Berlin` or `UTC`";
             invalid("time_zone", reason.to_owned())
         })?;
-        Ok(Self(CalendarRule::Cron(Box::new(cron), zone)))
+        Ok(Self(match cron.determine_job_type() {
+            JobType::FixedTime => CalendarRule::FixedTimes(Box::new(cron), zone),
+            JobType::IntervalWildcard => CalendarRule::Cron(Box::new(cron), zone),
+        }))
     }
 
     /// The first time after `at`; `None` if there is none.
     pub fn next_after(&self, at: WallMs) -> Option<WallMs> {
         match &self.0 {
             CalendarRule::Every(period_ms) => Some(WallMs((at.0 / period_ms + 1) * period_ms)),
+            CalendarRule::FixedTimes(cron, zone) => {
+                let after = |local: &DateTime| cron.find_next_occurrence(local, false).ok();
+                successors(after(&zoned(at, zone)?.datetime()), after)
+                    .map_while(|local| first_reached(local, zone))
+                    .find(|next| *next > at)
+            }
             CalendarRule::Cron(cron, zone) => {
                 let next = cron.find_next_occurrence(&zoned(at, zone)?, false).ok()?;
-                in_ms(&next).filter(|next| *next > at)
+                in_ms(next.timestamp()).filter(|next| *next > at)
             }
         }
     }
@@ -83,9 +99,20 @@ impl Calendar {
     pub fn last_until(&self, at: WallMs) -> Option<WallMs> {
         match &self.0 {
             CalendarRule::Every(period_ms) => Some(WallMs(at.0 / period_ms * period_ms)),
+            CalendarRule::FixedTimes(cron, zone) => {
+                // If the clock went back recently, it has already shown later times than now.
+                let now = zoned(at, zone)?.timestamp();
+                let yesterday = now.checked_sub(SignedDuration::from_hours(24)).ok()?;
+                let latest = zone.to_offset(now).max(zone.to_offset(yesterday)).to_datetime(now);
+
+                let before = |local: &DateTime| cron.find_previous_occurrence(local, false).ok();
+                successors(cron.find_previous_occurrence(&latest, true).ok(), before)
+                    .map_while(|local| first_reached(local, zone))
+                    .find(|last| *last <= at)
+            }
             CalendarRule::Cron(cron, zone) => {
                 let last = cron.find_previous_occurrence(&zoned(at, zone)?, true).ok()?;
-                in_ms(&last).filter(|last| *last <= at)
+                in_ms(last.timestamp()).filter(|last| *last <= at)
             }
         }
     }
@@ -111,8 +138,16 @@ fn zoned(at: WallMs, zone: &TimeZone) -> Option<ZonedDateTime> {
     Some(at.to_zoned_datetime(zone.clone()))
 }
 
-fn in_ms(at: &ZonedDateTime) -> Option<WallMs> {
-    u64::try_from(at.timestamp().as_millisecond()).ok().map(WallMs)
+/// When a zone's clock first shows this local time, or jumps over it.
+fn first_reached(local: DateTime, zone: &TimeZone) -> Option<WallMs> {
+    let candidates = zone.to_ambiguous_timestamp(local);
+    let is_skipped = matches!(candidates.offset(), AmbiguousOffset::Gap { .. });
+    let earlier = candidates.earlier().ok()?;
+    in_ms(if is_skipped { zone.following(earlier).next()?.timestamp() } else { earlier })
+}
+
+fn in_ms(at: Timestamp) -> Option<WallMs> {
+    u64::try_from(at.as_millisecond()).ok().map(WallMs)
 }
 
 /// The id of the job that a schedule adds for a time: `nightly:2026-12-21T03:00:00Z`.
@@ -188,6 +223,24 @@ mod tests {
         );
     }
 
+    // In Nuuk, the clock jumps from Saturday 23:00 to Sunday 00:00 on 27 March 2027.
+    #[test]
+    fn a_skipped_time_runs_even_if_the_gap_ends_on_the_next_day() {
+        for expression in ["30 23 * * sat", "0,30 23 * * sat"] {
+            let times = next(expression, "America/Nuuk", "2027-03-22T12:00:00Z", 2);
+            assert_eq!(times[0], "2027-03-28T01:00:00Z");
+            assert!(times[1].starts_with("2027-04-04T00:"), "{times:?}");
+        }
+    }
+
+    #[test]
+    fn a_fixed_time_has_passed_when_its_hour_repeats() {
+        let calendar = of_cron("30 2 * * *", "Europe/Berlin").unwrap();
+        let repeated = at("2026-10-25T01:10:00Z");
+        assert_eq!(calendar.last_until(repeated), Some(at("2026-10-25T00:30:00Z")));
+        assert_eq!(calendar.next_after(repeated), Some(at("2026-10-26T01:30:00Z")));
+    }
+
     // Each line has an expression, a zone, the number of its times in 2027, and a checksum of these times, as computed
     // by cronsim 2.9, a Python library. The results differ only on days on which the clock changes: this module lets
     // hours with a step follow the clock as it is, even without a `*`, and also hours in zones that change the clock by
@@ -206,7 +259,7 @@ mod tests {
             let calendar = of_cron(expression, zone).unwrap();
             let next = |at: &WallMs| calendar.next_after(*at);
             let first = next(&WallMs(begin.0 - 1));
-            let times = std::iter::successors(first, next).take_while(|at| *at < end);
+            let times = successors(first, next).take_while(|at| *at < end);
             let minutes: Vec<u64> = times.map(|at| at.0 / 60_000).collect();
             let sum = |sum: u64, minute: &u64| {
                 let sum = u128::from(sum) * 1_000_003 + u128::from(*minute);
