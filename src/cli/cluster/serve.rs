@@ -9,9 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use clap::Args;
-use sd_notify::NotifyState;
 use serde_json::json;
-use tokio::{task::spawn_blocking, time::timeout};
 
 use crate::{
     cli::{
@@ -24,13 +22,11 @@ use crate::{
             credentials::lacks_key,
             descriptors, logging, naming,
             running::Server,
+            systemd::Systemd,
         },
     },
     config::{Audience, Config, ExplainedSetting, LogFormat, ProcessEnvironment, RawConfig},
 };
-
-/// How long to wait until systemd accepts a notification.
-const NOTIFY_TIMEOUT: Duration = Duration::from_millis(250);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -40,8 +36,8 @@ Examples:
   queue serve --bootstrap-expect 3 --join n1:8771         create a cluster of three servers
   queue serve --join n1:8771                              wait to be added by `queue add-voter`";
 
-/// The time that a stopping server needs besides `leave_ms` and `drain_ms`.
-const STOP_MARGIN_MS: u64 = 30_000;
+/// How much longer systemd waits for a stopping server than the server itself does.
+const EXIT_MARGIN: Duration = Duration::from_secs(15);
 
 /// Start a server (a node of the cluster). Without options, a single one on 127.0.0.1:8770, ready to use.
 ///
@@ -108,7 +104,8 @@ impl ServeArgs {
             |error: std::io::Error| Failure::new(Exit::FAILED, "threads", error.to_string());
         let runtime = runtime.map_err(no_threads)?;
         runtime.spawn(huge_pages);
-        let ended = runtime.block_on(serve(&config, &control, platform));
+        let systemd = Systemd::of(environment);
+        let ended = runtime.block_on(serve(&config, &control, platform, &systemd));
         // A read that waits for a hanging disk must not keep the process alive.
         runtime.shutdown_background();
         ended
@@ -128,6 +125,7 @@ async fn serve(
     config: &Config,
     control: &Arc<ServerControl>,
     platform: SystemInterfaces,
+    systemd: &Systemd,
 ) -> Result<Exit, Failure> {
     let mut signals = Signals::new()?;
     let server = tokio::select! {
@@ -136,12 +134,12 @@ async fn serve(
         () = signals.next() => return Ok(Exit::INTERRUPTED),
     };
     greet(config, server.is_closed());
-    tell_systemd(NotifyState::Ready).await;
+    systemd.notify("READY=1").await;
     tokio::select! {
         () = signals.next() => {}
         () = control.stop_requested() => {}
         () = server.locked_out() => {
-            server.stop().await;
+            server.stop().await?;
             return Err(lacks_key(config));
         }
         reason = server.failed() => {
@@ -150,26 +148,15 @@ async fn serve(
         }
     }
     tracing::info!("stopping; a second signal stops at once");
-    tell_systemd(NotifyState::Stopping).await;
-    // The unit gives every server the same time to stop. More is needed when these two are long.
-    let needed_ms = config.leave_ms + config.drain_ms + STOP_MARGIN_MS;
-    let needed = u32::try_from(needed_ms * 1000).unwrap_or(u32::MAX);
-    tell_systemd(NotifyState::ExtendTimeoutUsec(needed)).await;
+    systemd.notify("STOPPING=1").await;
+    // The unit gives every server the same time to stop. More is needed when `leave_ms` and `drain_ms` are long.
+    let needed = server.stop_timeout() + EXIT_MARGIN;
+    systemd.notify(&format!("EXTEND_TIMEOUT_USEC={}", needed.as_micros())).await;
     tokio::select! {
         biased;
         () = signals.next() => Ok(Exit::INTERRUPTED),
-        () = server.stop() => Ok(Exit::OK),
+        stopped = server.stop() => stopped.map(|()| Exit::OK),
     }
-}
-
-/// Reports the state of the process to systemd (`Type=notify`). If its socket is full, that continues in the background.
-async fn tell_systemd(state: NotifyState<'static>) {
-    let sending = spawn_blocking(move || {
-        if let Err(error) = sd_notify::notify(&[state]) {
-            tracing::warn!(%error, "cannot report the node's state to systemd");
-        }
-    });
-    drop(timeout(NOTIFY_TIMEOUT, sending).await);
 }
 
 /// Prints the addresses, name and data directory of the node, and logs where its name was set.

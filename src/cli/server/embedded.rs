@@ -55,13 +55,14 @@ impl EmbeddedServer {
     }
 
     /// Stops the server, and removes its data if it is temporary.
-    pub(crate) async fn stop(self) {
-        self.server.stop().await;
+    pub(crate) async fn stop(self) -> Result<(), Failure> {
+        self.server.stop().await?;
         if let DataRetention::Temporary(dir) = self.data
             && let Err(error) = tokio::fs::remove_dir_all(&dir).await
         {
             tracing::warn!(dir = %dir.display(), %error, "cannot remove a temporary folder");
         }
+        Ok(())
     }
 }
 

@@ -14,5 +14,6 @@ pub(crate) mod naming;
 mod next_start;
 mod platform;
 pub(crate) mod running;
+pub(crate) mod systemd;
 
 pub use platform::SystemInterfaces;

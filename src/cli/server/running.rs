@@ -7,7 +7,7 @@ use tokio::{
     net::{TcpListener, TcpSocket, UdpSocket},
     sync::oneshot,
     task::JoinSet,
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout},
 };
 
 use super::{
@@ -26,7 +26,7 @@ use crate::{
     config::{Bootstrap, Config, DerivedConfig, GossipProfile, TimingPreset},
     http::{self, Exposure, FileTokens, HttpOptions, LeaderWaitTimeout},
     node::{
-        self, Archive, DiskMeter, GossipOptions, Handle, NoArchive, Node, NodeOptions, OpenError,
+        self, Archive, GossipOptions, Handle, NoArchive, Node, NodeOptions, OpenError,
         RaftRuntimeChoice, RemedyCommand, TlsNet,
     },
     queue::GossipKeys,
@@ -38,6 +38,8 @@ const FOUNDING_DELAY: Duration = Duration::from_secs(2);
 const AUTO_JOIN_DELAY: Duration = Duration::from_secs(10);
 /// How long to wait for the archive when stopping; it is written a little later than the log.
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time that a stopping server gets besides `leave_ms` and `drain_ms`.
+const STOP_MARGIN: Duration = Duration::from_secs(15);
 
 /// How long a server without the cluster key, whose data is closed, waits to learn that the cluster was opened since.
 const OPENING_TIMEOUT: Duration = Duration::from_secs(5);
@@ -51,6 +53,7 @@ pub(crate) struct Server {
     http: http::Server,
     stop_http: oneshot::Sender<()>,
     leave: Duration,
+    stop_timeout: Duration,
     has_cluster_key: bool,
     /// Keeps the certificate and the keys current, until it is dropped.
     _renewals: JoinSet<()>,
@@ -74,22 +77,16 @@ impl Server {
         if gossip.is_some() {
             drop(reserve_datagrams(config.peer_listen).await?);
         }
-        let archive = archive(config, &platform.space).map(Arc::new);
+        let archive = archive(config, &platform).map(Arc::new);
         let mut options = node_options(config, gossip, control);
         let has_cluster_key = tls.is_some();
         options.has_cluster_key = has_cluster_key;
         let is_closed = Arc::clone(&options.is_closed);
-        options.limits.lane_bytes = platform.in_flight_bytes(options.limits.lane_bytes);
-        options.raft.in_flight_bytes = platform.in_flight_bytes(options.raft.in_flight_bytes);
         let mut http_options = http_options(config, control, access.clone());
         http_options.tls.clone_from(&tls);
-        let limits = &mut http_options.limits;
-        options.limits.open_files = descriptors::files_max(limits.connections_max as u64);
-        // A compressed body counts twice.
-        let least = limits.body_bytes_max.saturating_mul(2);
-        for bytes_max in [&mut limits.bodies_bytes_max, &mut limits.answers_bytes_max] {
-            *bytes_max = platform.in_flight_bytes(*bytes_max).max(least.min(*bytes_max));
-        }
+        fit_to_memory(&platform, &mut options, &mut http_options.limits);
+        options.limits.open_files =
+            descriptors::files_max(http_options.limits.connections_max as u64);
         let mut environment = environment(platform, archive.clone());
         let peers = peer_configs.map(|configs| {
             let net = Arc::clone(&environment.raft.net);
@@ -135,6 +132,7 @@ impl Server {
                     http,
                     stop_http,
                     leave,
+                    stop_timeout: leave + Duration::from_millis(config.drain_ms) + STOP_MARGIN,
                     has_cluster_key,
                     _renewals: renewals,
                 })
@@ -168,10 +166,27 @@ impl Server {
         std::future::pending::<()>().await;
     }
 
+    /// The longest time that [`Self::stop`] takes.
+    pub(crate) fn stop_timeout(&self) -> Duration {
+        self.stop_timeout
+    }
+
+    /// Stops the server. Fails after [`Self::stop_timeout`], because closing the log on a hung disk never ends.
+    pub(crate) async fn stop(self) -> Result<(), Failure> {
+        let limit = self.stop_timeout;
+        timeout(limit, self.stop_gracefully()).await.map_err(|_| {
+            let message = format!(
+                "the server did not stop within {} s; check whether its disk hangs. Everything that it acknowledged is on disk",
+                limit.as_secs()
+            );
+            Failure::new(Exit::FAILED, "stop_timeout", message)
+        })
+    }
+
     /// Hands over leadership, keeps serving until load balancers have noticed, completes pending requests, and
     /// stops. Requests are served until the last connection is closed, usually by forwarding them to the new
     /// leader.
-    pub(crate) async fn stop(self) {
+    async fn stop_gracefully(self) {
         // From here on `/ready` reports that the node isn't ready.
         let left = async { tokio::join!(self.handle.leave(), sleep(self.leave)) };
         left.await;
@@ -186,6 +201,31 @@ impl Server {
                 );
             }
         }
+    }
+}
+
+/// Lowers the limits of requests and connections to what a small machine or container has memory for.
+fn fit_to_memory(platform: &SystemInterfaces, node: &mut NodeOptions, http: &mut http::Limits) {
+    node.limits.lane_bytes = platform.in_flight_bytes(node.limits.lane_bytes);
+    node.raft.in_flight_bytes = platform.in_flight_bytes(node.raft.in_flight_bytes);
+    // A compressed body counts twice.
+    let least = http.body_bytes_max.saturating_mul(2);
+    for bytes_max in [&mut http.bodies_bytes_max, &mut http.answers_bytes_max] {
+        *bytes_max = platform.in_flight_bytes(*bytes_max).max(least.min(*bytes_max));
+    }
+
+    let allowed = usize::try_from(platform.connections_max()).unwrap_or(usize::MAX);
+    if allowed < http.connections_max {
+        tracing::info!(
+            allowed,
+            "fewer connections than `max_connections`, to fit the memory limit"
+        );
+        http.connections_max = allowed;
+    }
+    // HTTP/2 has many long polls per connection. Each takes about a quarter of a connection's memory.
+    let limits = &mut node.limits;
+    for polls_max in [&mut limits.claims, &mut limits.ended, &mut limits.heartbeats] {
+        *polls_max = allowed.saturating_mul(4).min(*polls_max);
     }
 }
 
@@ -235,15 +275,16 @@ fn cannot_listen(key: &str, address: &str, error: &io::Error) -> Failure {
 }
 
 /// Creates the configured archive without opening it.
-fn archive(config: &Config, space: &Arc<dyn DiskMeter>) -> Option<DiskArchive> {
+fn archive(config: &Config, platform: &SystemInterfaces) -> Option<DiskArchive> {
     (config.archive_max_bytes > 0).then(|| {
-        DiskArchive::new(archive::Options {
+        let options = archive::Options {
             directory: config.data_dir.join("archive"),
             jobs_max: config.archive_max_jobs,
             bytes_max: config.archive_max_bytes,
             reserve_bytes: config.disk_reserve_bytes,
-            space: Arc::clone(space),
-        })
+            space: Arc::clone(&platform.space),
+        };
+        DiskArchive::with_buffer(options, platform.in_flight_bytes(DiskArchive::BUFFER_BYTES))
     })
 }
 
@@ -466,7 +507,10 @@ mod tests {
     use tls::ClusterKey;
 
     use super::*;
-    use crate::config::{Audience, ConfigFile, ProcessEnvironment, RawConfig};
+    use crate::{
+        config::{Audience, ConfigFile, ProcessEnvironment, RawConfig},
+        queue::{Cancel, Command, JobId},
+    };
 
     /// An address that other machines reach is served only if the user accepted that. Accepting it changes
     /// nothing for loopback addresses.
@@ -602,6 +646,40 @@ mod tests {
             format!("error: listen: {address} is in use by another process\n")
         );
         drop(listener);
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "slow"]
+    async fn a_server_whose_disk_hangs_gives_up_its_stop() {
+        let folder = tempfile::tempdir().unwrap();
+        let flags = [
+            ("data_dir", folder.path().display().to_string()),
+            ("listen", test_support::free_ports(2).to_string()),
+            ("gossip", "off".to_owned()),
+            ("drain_ms", "0".to_owned()),
+        ];
+        let environment = ProcessEnvironment::default();
+        let raw = RawConfig::layered(Audience::Server, &flags, ConfigFile::default(), &environment);
+        let config = Config::resolve(&raw, &environment).unwrap();
+        let disk = raft::disk::HangingDisk::default();
+        let platform =
+            SystemInterfaces { disk: Arc::new(disk.clone()), ..SystemInterfaces::of_machine() };
+        let server = Box::pin(Server::start(&config, None, platform)).await.unwrap();
+
+        // Even a rejected command is written to the log.
+        let write = async || {
+            let cancel = Command::Cancel(Cancel { job: JobId::parse("none").unwrap() });
+            server.handle.submit(vec![cancel], Duration::from_secs(30)).await
+        };
+        write().await.unwrap();
+        disk.set_hanging(true);
+        assert!(!matches!(timeout(Duration::from_secs(1), write()).await, Ok(Ok(_))));
+
+        let stopped = Box::pin(server.stop()).await;
+        disk.set_hanging(false);
+        let failure = stopped.unwrap_err();
+        assert!(failure.is("stop_timeout"));
+        assert_eq!(failure.exit, Exit::FAILED);
     }
 
     // The numbers stand in `raft::Timing`. Claim: each choice gets those that are meant for it.

@@ -177,8 +177,8 @@ impl RunArgs {
                 Err(Failure::new(Exit::FAILED, "replica_failed", format!("the temporary server failed: {reason}")))
             }
         };
-        embedded.stop().await;
-        ended
+        let stopped = embedded.stop().await;
+        ended.and_then(|exit| stopped.map(|()| exit))
     }
 
     /// Runs the command as a job in a queue that no other worker knows, then deletes the queue.
