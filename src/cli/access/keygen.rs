@@ -13,7 +13,7 @@ use membership::Keyring;
 use serde_json::json;
 
 use crate::cli::{
-    base::{Exit, Failure, random::random_bytes},
+    base::{Exit, Failure, files::sync_name, random::random_bytes},
     output::report::{CommandOutput, OutputStyle, Table, cannot_print, print},
 };
 
@@ -70,7 +70,10 @@ impl KeygenArgs {
 /// Creates a file that only its owner can read, completely and on disk, or removes it.
 fn write(path: &Path, text: &str) -> io::Result<()> {
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
-    let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
+    let written = file
+        .write_all(text.as_bytes())
+        .and_then(|()| file.sync_all())
+        .and_then(|()| sync_name(path));
     written.inspect_err(|_| _ = std::fs::remove_file(path))
 }
 

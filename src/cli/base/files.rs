@@ -25,6 +25,20 @@ pub(crate) fn nearest(path: &Path) -> PathBuf {
     path.ancestors().find(|path| path.exists()).unwrap_or(&path).to_owned()
 }
 
+/// Makes the name of a new or renamed file durable, by an fsync of its folder.
+pub(crate) fn sync_name(path: &Path) -> io::Result<()> {
+    let path = path::absolute(path)?;
+    fs::File::open(path.parent().unwrap_or(&path))?.sync_all()
+}
+
+/// Creates a folder and its missing parents durably.
+pub(crate) fn create_folder(folder: &Path) -> io::Result<()> {
+    let folder = path::absolute(folder)?;
+    let missing: Vec<_> = folder.ancestors().take_while(|path| !path.exists()).collect();
+    fs::create_dir_all(&folder)?;
+    missing.into_iter().try_for_each(sync_name)
+}
+
 /// Whether a directory is missing or has no entries.
 pub(crate) fn is_empty(directory: &Path) -> bool {
     entries(directory)

@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     cli::{
-        base::{Exit, Failure},
+        base::{Exit, Failure, files::create_folder},
         output::report::{CommandOutput, Table, print_stderr},
         session::{Session, operator_token_for},
     },
@@ -110,7 +110,7 @@ impl SetupArgs {
         let key = key.transpose()?;
 
         let group = geteuid().is_root().then(|| group(SERVICE)).flatten();
-        fs::create_dir_all(&folder).map_err(|error| cannot_write(&folder, &error))?;
+        create_folder(&folder).map_err(|error| cannot_write(&folder, &error))?;
         let private = if group.is_some() { 0o640 } else { 0o600 };
         // A key file in another folder may be managed by another program.
         let is_foreign = !settings.key().starts_with(&folder) && settings.key().exists();

@@ -14,7 +14,7 @@ use raft::disk::OsDisk;
 use super::cluster::{ClusterHosts, PEER_PORT, is_own, peer_address};
 use crate::{
     cli::{
-        base::{Exit, Failure},
+        base::{Exit, Failure, files::sync_name},
         server::naming,
     },
     config::{Audience, Config, ConfigFile, ProcessEnvironment, RawConfig, text_of},
@@ -235,7 +235,8 @@ pub(super) fn write(path: &Path, text: &str, mode: u32, group: Option<u32>) -> R
         }
         file.set_permissions(fs::Permissions::from_mode(mode))?;
         file.sync_all()?;
-        fs::rename(&new, path)
+        fs::rename(&new, path)?;
+        sync_name(path)
     };
     written().map_err(|error| cannot_write(path, &error))
 }
