@@ -117,7 +117,7 @@ spec:
           startupProbe:
             httpGet: {path: /health, port: http}
             periodSeconds: 2
-            failureThreshold: 150
+            failureThreshold: 450
           livenessProbe:
             httpGet: {path: /health, port: http}
             timeoutSeconds: 5
