@@ -316,7 +316,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         // Raft §5.1: a vote is on disk before its response is sent.
         let records = vec![Record::Vote(codec::encode(&layout::Vote::from(*vote)).into())];
         // Who has won the term is no promise, and is durable before the winner's entries. openraft would answer no heartbeat
-        // while it waits.
+        // while it waits. This departs from openraft's contract, so check at each upgrade that openraft still never adopts a
+        // committed vote from a vote or pre-vote response. Otherwise a restarted winner could lead the same term with a shorter log.
         if earlier.is_some_and(|it| !it.committed && it.leader_id.term == vote.leader_id.term)
             && vote.committed
         {

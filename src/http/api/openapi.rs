@@ -133,6 +133,9 @@ fn success(route: &Route, schemas: &mut SchemaGenerator) -> Value {
         ResponseContent::Json(schema) => {
             json!({ "application/json": { "schema": schema(schemas) } })
         }
+        ResponseContent::JsonOrCsv(schema) => {
+            json!({ "application/json": { "schema": schema(schemas) }, "text/csv": {} })
+        }
         ResponseContent::Events(schema) => json!({ (EVENT_STREAM): { "schema": schema(schemas) } }),
         ResponseContent::Other(media_type) => json!({ (media_type): {} }),
     };

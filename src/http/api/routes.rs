@@ -299,7 +299,7 @@ fn statistics() -> Vec<Route> {
                 "Shows jobs, failures and run time by queue, type or share, for up to 400 days.",
             )
             .query::<UsageQuery>(&["by", "step", "steps", "name", "format", "consistency"])
-            .returns::<UsageResponse>(),
+            .returns_or_csv::<UsageResponse>(),
     ]
 }
 

@@ -83,6 +83,8 @@ impl fmt::Debug for Handler {
 pub(crate) enum ResponseContent {
     /// JSON of this schema.
     Json(SchemaOf),
+    /// JSON of this schema, or CSV if the query asks for it.
+    JsonOrCsv(SchemaOf),
     /// Server-sent events whose data is JSON of this schema.
     Events(SchemaOf),
     /// A body of this other media type.
@@ -176,6 +178,11 @@ impl Route {
     /// Responds with a `T` as JSON.
     pub(crate) fn returns<T: JsonSchema>(self) -> Self {
         Self { answer: ResponseContent::Json(schema_of::<T>), ..self }
+    }
+
+    /// Responds with a `T` as JSON, or with CSV.
+    pub(crate) fn returns_or_csv<T: JsonSchema>(self) -> Self {
+        Self { answer: ResponseContent::JsonOrCsv(schema_of::<T>), ..self }
     }
 
     /// Responds with a stream of server-sent events, each of which has a `T` as its data.
