@@ -40,7 +40,7 @@ impl Version {
     pub const NINTH: Self = Self(9);
     /// A workflow keeps to one path, and a step's start is recorded. Waits for signals take messages, and receives take signals.
     /// Jobs get 25 attempts, and are kept apart if they are lost repeatedly. Other jobs wait for a cancelled run. Failed jobs have no
-    /// limit by default, and follow-up jobs have none at all.
+    /// limit by default, and follow-up jobs have none at all. A changed `share_max_leased` reaches many shares in several entries.
     pub const TENTH: Self = Self(10);
 
     /// The oldest version at which a server accepts commands. It applies the earlier rules only to replay old logs.

@@ -10,6 +10,7 @@ mod calls;
 mod expectations;
 mod features;
 mod history;
+mod limit_changes;
 mod run;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -20,6 +20,7 @@ mod history;
 mod holder;
 mod kept_delays;
 mod letters;
+mod limit_changes;
 mod lost_dependencies;
 mod mailbox;
 mod marks;
@@ -102,6 +103,7 @@ pub(crate) struct Model {
     pauses: BTreeMap<share_limits::Share, u64>,
     /// The queues whose shares are getting a changed rate, each with the last share that has it.
     rate_changes: BTreeMap<QueueName, Option<queue::ShareName>>,
+    limit_changes: BTreeMap<QueueName, limit_changes::LimitChange>,
     pub(crate) is_short: bool,
     pub(crate) schedules: Vec<queue::Schedule>,
     pub(crate) tokens: Vec<queue::TokenRecord>,
@@ -344,6 +346,7 @@ impl Model {
             periods: BTreeMap::new(),
             pauses: BTreeMap::new(),
             rate_changes: BTreeMap::new(),
+            limit_changes: BTreeMap::new(),
             is_short: false,
             schedules: Vec::new(),
             tokens: Vec::new(),

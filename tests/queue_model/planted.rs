@@ -296,6 +296,9 @@ pub(crate) enum Rule {
     ParentsAwaitCancelledRuns,
     AncestorsAwaitCancelledRuns,
     SchedulesKeepTheirQueue,
+    // The runs of `many_shares` notice these two.
+    LimitsChangeInSteps,
+    ClaimsAwaitLowerLimits,
     MissedCallsStop,
     StartedStepsAreRequired,
     ReceivesAreRequired,

@@ -13,6 +13,7 @@ mod commands;
 mod golden;
 mod large;
 mod looks;
+mod many_shares;
 mod model;
 mod planted;
 mod tally;

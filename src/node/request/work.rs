@@ -21,7 +21,9 @@ use crate::{
         },
         health::Pressure,
     },
-    queue::{Action, AttemptMark, Claim, Command, DiscardJobs, NewJobs, RetryJobs, ScheduleName},
+    queue::{
+        Action, AttemptMark, Claim, Command, DiscardJobs, NewJobs, Patch, RetryJobs, ScheduleName,
+    },
 };
 
 /// The size limit of a batch, bytes. Only a batch of a single request may exceed it (guarantees, rule 9).
@@ -34,6 +36,8 @@ pub(super) const BULK_STEPS: usize = 256;
 /// Searching the names of a job that has saved the most, and freeing its values, cost about as much as this many jobs.
 const STEPS_TO_SAVE: usize = 4;
 const STEPS_TO_FORGET: usize = 50;
+/// A new `share_max_leased` visits up to 600 shares at once.
+const STEPS_TO_LIMIT_SHARES: usize = 100;
 /// This many look-ups of a work type in a queue cost a claim about as much as one job.
 const READS_PER_STEP: usize = 50;
 
@@ -228,6 +232,9 @@ fn steps(command: &Command) -> usize {
                 usize::try_from(*limit).unwrap_or(usize::MAX)
             }
             Action::OnJobs(on) => on.jobs.len().max(1),
+            Action::ConfigureQueue(configure) if configure.shares.max_leased != Patch::Keep => {
+                STEPS_TO_LIMIT_SHARES
+            }
             Action::RetryFrom { .. } => STEPS_TO_FORGET,
             Action::RetryOnly { names, .. } => STEPS_TO_FORGET + names.len() * STEPS_TO_SAVE,
             _ => 1,

@@ -7,7 +7,8 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::{
     Claim, ClockMs, JobId, JobNumber, JobState, QueueName, QueueRecord, RequestId, RetainedResult,
-    Schedule, ScheduleName, State, Stop, Token, TokenName, TokenRecord, WallMs, WorkerId,
+    Schedule, ScheduleName, ShareLimitChange, State, Stop, Token, TokenName, TokenRecord, WallMs,
+    WorkerId,
     index::{
         by_number::JobMap,
         children::ChildIndex,
@@ -170,20 +171,27 @@ impl Indexes {
         let ends = tokens.filter_map(|token| Some((token.expires_at?, token.name.clone())));
         indexes.token_ends.extend(ends);
         indexes.link(&state.jobs);
-        indexes.close(&state.queues, &indexes.share_loads.closed(state));
+        indexes.close(&state.queues, &state.limit_changes, &indexes.share_loads.closed(state));
         // Heads of groups that are held back may have got a turn meanwhile, so the turns are copied again.
         indexes.ready.follow_on(&state.indexes.ready);
         indexes
     }
 
     /// Closes these shares, and the queues that claims can't use now. Requires that all jobs are indexed.
-    pub(crate) fn close(&mut self, queues: &OrdMap<QueueName, QueueRecord>, shares: &[Share]) {
+    pub(crate) fn close(
+        &mut self,
+        queues: &OrdMap<QueueName, QueueRecord>,
+        limit_changes: &OrdMap<QueueName, ShareLimitChange>,
+        shares: &[Share],
+    ) {
         for share in shares {
             self.ready.set_share_open(share, false);
         }
         for (name, record) in queues {
             self.ready.set_private(name, record.placement.is_private);
-            let is_open = record.is_open(self.counts.of(name).leased());
+            let setting = record.share_limits.max_leased;
+            let is_lowering = limit_changes.get(name).is_some_and(|change| change.exceeds(setting));
+            let is_open = record.is_open(self.counts.of(name).leased()) && !is_lowering;
             self.ready.set_open(name, is_open);
             self.timers.dead_letters.note_queue(name, record.exists);
         }

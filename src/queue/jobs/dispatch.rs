@@ -250,12 +250,11 @@ impl State {
     /// Opens or closes a queue according to its settings and leased jobs. Returns whether its ready jobs have just
     /// become available.
     pub(crate) fn open_or_close(&mut self, queue: &QueueName) -> bool {
-        let Indexes { ready, counts, .. } = &mut *self.indexes;
-        let leased = counts.of(queue).leased();
-        let (is_open, was_open) = (
-            self.queues.get(queue).is_none_or(|record| record.is_open(leased)),
-            ready.is_open(queue),
-        );
+        let leased = self.indexes.counts.of(queue).leased();
+        let is_open = self.queues.get(queue).is_none_or(|record| record.is_open(leased))
+            && !self.is_lowering_share_limit(queue);
+        let ready = &mut self.indexes.ready;
+        let was_open = ready.is_open(queue);
         ready.set_open(queue, is_open);
         is_open && !was_open && ready.has_jobs(queue)
     }

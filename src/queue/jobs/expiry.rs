@@ -122,6 +122,7 @@ impl State {
     fn has_started_work(&self) -> bool {
         self.indexes.sessions.is_behind()
             || !self.rate_changes.is_empty()
+            || !self.limit_changes.is_empty()
             || self.indexes.dependents.is_behind()
             || !self.indexes.bounds.purging.is_empty()
             || self.indexes.children.is_behind()
@@ -134,6 +135,7 @@ impl State {
             || self.cancel_next_child(changes)
             || self.settle_dependent(changes)
             || self.clear_next(changes)
+            || self.continue_limit_change(changes)
             || self.update_next_share(changes)
             || self.sweep_next_row(changes)
     }

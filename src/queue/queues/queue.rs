@@ -388,8 +388,8 @@ impl State {
         {
             self.update_share_periods(queue);
         }
-        let has_opened_shares =
-            limits.max_leased != limits_before.max_leased && self.follow_share_max_leased(queue);
+        let has_opened_shares = limits.max_leased != limits_before.max_leased
+            && self.follow_share_max_leased(queue, limits_before.max_leased);
         self.open_or_close(queue) || has_opened_shares && self.indexes.ready.is_open(queue)
     }
 

@@ -3,6 +3,7 @@
 //! A share that must not be served is *closed*: [`crate::index::ready`] takes it out of the round-robin order, so that claims never
 //! see its jobs.
 
+mod limit_changes;
 mod periods;
 
 use std::{
@@ -13,7 +14,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-pub use self::periods::PeriodUsage;
+pub use self::{limit_changes::ShareLimitChange, periods::PeriodUsage};
 use crate::{
     CallEffect, Change, ClockMs, CommandReply, Job, LIMIT_MAX, Patch, PauseShare, QueueName,
     RATE_MAX, Rejection, ShareName, State, Version, WaitReason,
@@ -160,13 +161,20 @@ impl ShareLoads {
         shares.map(move |share| (queue.clone(), share.clone()))
     }
 
+    /// The first of these shares after this name.
+    fn busy_after(&self, queue: &QueueName, after: Option<&ShareName>) -> Option<ShareName> {
+        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let mut later = self.leased.get(queue)?.range::<ShareName, _>((start, Bound::Unbounded));
+        later.next().map(|(name, _)| name.clone())
+    }
+
     fn leased_of(&self, (queue, share): &Share) -> u64 {
         self.leased.get(queue).and_then(|shares| shares.get(share)).copied().unwrap_or(0)
     }
 
-    /// The queue's limit of leased jobs, if the share has reached it.
+    /// The share's limit of leased jobs, if it has reached it.
     fn reached_limit(&self, state: &State, share: &Share) -> Option<u64> {
-        state.share_limits_of(&share.0).max_leased.filter(|limit| self.leased_of(share) >= *limit)
+        state.max_leased_of(share).filter(|limit| self.leased_of(share) >= *limit)
     }
 
     fn is_open(&self, state: &State, share: &Share) -> bool {
@@ -304,7 +312,7 @@ impl State {
         is_freed: bool,
         changes: &mut Vec<Change>,
     ) {
-        if self.share_limits_of(&share.0).max_leased.is_none() {
+        if self.max_leased_of(share).is_none() {
             return;
         }
         self.open_or_close_share(share);
@@ -319,17 +327,6 @@ impl State {
             let jobs = heads.into_iter().map(|head| self.job_numbered(head.number()));
             changes.extend(jobs.filter_map(|job| self.indexes.change_of(job)));
         }
-    }
-
-    /// Opens or closes the shares of a queue whose `share_max_leased` has changed. Visits only those with leased jobs. Returns
-    /// whether ready jobs have just become available.
-    pub(crate) fn follow_share_max_leased(&mut self, queue: &QueueName) -> bool {
-        let busy: Vec<Share> = self.indexes.share_loads.busy_in(queue).collect();
-        let mut has_opened = false;
-        for share in &busy {
-            has_opened |= self.open_or_close_share(share);
-        }
-        has_opened
     }
 
     /// The next end of a period or a pause.

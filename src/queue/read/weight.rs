@@ -119,6 +119,7 @@ const MERGED: StateFootprint = size(290, 60);
 const SHARE_TIMES: StateFootprint = size(310, 66);
 /// With the longest names.
 const RATE_CHANGE: StateFootprint = size(100, 153 + KEY_BYTES_MAX);
+const SHARE_LIMIT_CHANGE: StateFootprint = size(132, 171 + KEY_BYTES_MAX);
 const SCHEDULE: StateFootprint = size(1100, 300);
 const TOKEN: StateFootprint = size(520, 120);
 /// What a record of the audit takes beyond the bytes that the audit's limits count.
@@ -242,6 +243,7 @@ impl State {
             + ready.turns().size
             + RESERVATION * ready.reservations.by_queue().len()
             + AUDIT_RECORD * audit_records + RATE_CHANGE * self.rate_changes.len()
+            + SHARE_LIMIT_CHANGE * self.limit_changes.len()
             + text(audit_bytes)
     }
 }

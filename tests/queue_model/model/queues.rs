@@ -166,6 +166,7 @@ impl Model {
         !queue.settings.is_paused
             && queue.settings.max_leased.is_none_or(|limit| (leased.count() as u64) < limit)
             && !queue.is_window_full()
+            && !self.awaits_lower_limit(name)
     }
 
     pub(super) fn count_grant(&mut self, name: &QueueName) {
@@ -213,7 +214,7 @@ impl Model {
     }
 
     /// Kinds of the ready jobs of a queue.
-    fn lanes(&self, name: &QueueName) -> BTreeSet<WorkType> {
+    pub(super) fn lanes(&self, name: &QueueName) -> BTreeSet<WorkType> {
         let places = (0..self.jobs.len()).filter(|at| self.jobs[*at].new.queue == *name);
         let ready = places.filter(|at| self.is_ready(*at));
         ready.map(|at| self.jobs[at].new.work_type.clone()).collect()
@@ -236,7 +237,9 @@ impl Model {
 
     fn alter(&mut self, name: &QueueName, edit: impl FnOnce(&mut Queue)) {
         let (was_open, held_back) = (self.is_open(name), self.held_back_in(name));
+        let had_limit = self.share_limits(name).max_leased;
         edit(self.record_mut(name));
+        self.begin_limit_change(name, had_limit);
         let opens_share = held_back.into_iter().any(|at| self.has_open_share(at));
         self.encounter_if(opens_share, "raised limit opens a share");
         if (!was_open || opens_share) && self.is_open(name) && !self.lanes(name).is_empty() {
@@ -378,6 +381,7 @@ impl Model {
         let had_limits = std::mem::take(&mut queue.share_limits);
         queue.retry_policy = RetryPolicy::default();
         queue.notes.clear();
+        self.begin_limit_change(name, had_limits.max_leased);
         self.note_share_limits_of(name, had_limits);
         self.note_share_times_in(name, "period or pause outlives its queue");
         self.drop_deleted_queues_without_jobs();

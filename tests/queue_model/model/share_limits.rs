@@ -35,7 +35,7 @@ impl Model {
     }
 
     fn reached_limit(&self, share: &Share) -> Option<u64> {
-        let limit = self.share_limits(&share.0).max_leased;
+        let limit = self.limit_of(share);
         limit.filter(|limit| self.leases_of(share) >= *limit && !self.ignores(Rule::ShareLeases))
     }
 
@@ -43,7 +43,7 @@ impl Model {
         self.periods.get(share).filter(|it| it.is_spent()).map(|period| period.ends_at)
     }
 
-    fn is_share_open(&self, share: &Share) -> bool {
+    pub(super) fn is_share_open(&self, share: &Share) -> bool {
         !self.pauses.contains_key(share)
             && self.spent_until(share).is_none()
             && self.reached_limit(share).is_none()
@@ -68,7 +68,7 @@ impl Model {
         obstacles.into_iter().flatten().collect()
     }
 
-    fn ready_of(&self, share: &Share) -> Vec<usize> {
+    pub(super) fn ready_of(&self, share: &Share) -> Vec<usize> {
         (0..self.jobs.len())
             .filter(|at| self.jobs[*at].is_of(share) && self.is_ready(*at))
             .collect()
@@ -100,7 +100,7 @@ impl Model {
     pub(super) fn free_place_of(&mut self, at: usize, was_purged: bool) {
         let Some(share) = self.jobs[at].share() else { return };
         self.encounter_if(self.spent_until(&share).is_some(), "the rate gets nothing back");
-        let Some(limit) = self.share_limits(&share.0).max_leased else { return };
+        let Some(limit) = self.limit_of(&share) else { return };
         if !self.is_share_open(&share) {
             return;
         }

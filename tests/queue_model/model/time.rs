@@ -75,6 +75,7 @@ impl Model {
             || !self.ignores(Rule::CancelsPrecedeCallbacks) && self.sweep_one_row(true)
             || self.settle_one_dependent(false)
             || self.clear_one_purged()
+            || self.limit_one_share()
             || self.update_one_share()
             || self.sweep_one_row(false)
     }
@@ -353,6 +354,7 @@ impl Model {
             || self.next_of_sessions_over().is_some()
             || self.dependent(false).is_some()
             || !self.rate_changes.is_empty()
+            || !self.limit_changes.is_empty()
             || self.sets.iter().any(|set| set.sweep.is_some())
             || self.jobs.iter().any(|job| job.purge.is_some())
             || (self.graves_left() && (has_passed(burial) || self.next_letter_to_go().is_some()));
