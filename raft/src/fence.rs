@@ -4,7 +4,7 @@
 //! |---|---|---|---|
 //! | a peer lacks a command that this replica has applied | the terms before its appends and in its snapshot, or its summary | the two refuse each other's appends, snapshots and votes | when the logs match again; it isn't stored |
 //! | the hashes differ, and a majority of the voters agree | the summaries | the outvoted replica refuses all peers | never; it is stored |
-//! | the hashes differ otherwise | the summaries | none: the hash is cumulative, so a bug would stop the cluster for good | when the hashes match again |
+//! | the hashes differ otherwise | the summaries | [`Divergence::lacks_majority`] tells the owner to stop proposing | when a majority agrees with this replica; it isn't stored |
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -46,6 +46,10 @@ pub struct Divergence {
     pub outvoted: Vec<Peer>,
     /// Whether the logs differ. Otherwise the replicas got different results from the same entries.
     pub logs_differ: bool,
+    /// Whether a voter got other results than this replica in two comparisons, and no majority is known to have this replica's.
+    /// Nothing shows which is right, so the owner should propose nothing. Different logs need no such stop, because their replicas
+    /// refuse each other.
+    pub lacks_majority: bool,
 }
 
 /// Decides which peers this replica exchanges Raft's messages with.
@@ -63,9 +67,19 @@ struct FenceState {
     silent_until: Option<Instant>,
     /// The peers whose logs differ from this one's, and until when each stays here at least.
     other_logs: BTreeMap<PeerId, Instant>,
-    /// The peers whose hashes differ from this one's, and the first index at which that was seen.
-    other_hashes: BTreeMap<PeerId, LogIndex>,
+    /// The peers whose hashes differ from this one's.
+    other_hashes: BTreeMap<PeerId, HashDifference>,
+    /// The highest index at which each peer had this replica's hash.
+    same_hashes: BTreeMap<PeerId, LogIndex>,
     summaries: BTreeMap<PeerId, ReplicaSummary>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct HashDifference {
+    /// The first index at which it was seen.
+    index: LogIndex,
+    /// Whether a later comparison has found it again.
+    is_repeated: bool,
 }
 
 impl Fence {
@@ -150,12 +164,15 @@ impl Fence {
             let pair = theirs.zip(ours).filter(|(theirs, ours)| theirs.0 == ours.0);
             match pair.filter(|_| !state.logs_differ(state.me, peer)) {
                 Some((theirs, ours)) if theirs == ours => {
-                    state.other_hashes.retain(|id, index| *id != peer || *index > ours.0);
+                    state.other_hashes.retain(|id, found| *id != peer || found.index > ours.0);
+                    let agreed = state.same_hashes.entry(peer).or_default();
+                    *agreed = ours.0.max(*agreed);
                 }
                 Some((theirs, _)) => {
                     // By the second round, the peer has reported it if the logs are the cause. That needs no stored fence.
                     let is_repeated = state.other_hashes.contains_key(&peer);
-                    state.other_hashes.entry(peer).or_insert(theirs.0);
+                    let first = HashDifference { index: theirs.0, is_repeated };
+                    state.other_hashes.entry(peer).or_insert(first).is_repeated = is_repeated;
                     let has_vote = !is_fenced && voters.iter().any(|voter| voter.id == peer);
                     *opponents.entry(theirs).or_default() += usize::from(has_vote && is_repeated);
                 }
@@ -193,6 +210,7 @@ impl Fence {
             differing: those(&|id| is_fenced(id) || has_other_log(id) || has_other_hash(id)),
             outvoted: those(&is_outvoted),
             logs_differ: members().any(|member| has_other_log(member.id)),
+            lacks_majority: state.lacks_majority(voters),
         }
     }
 
@@ -202,6 +220,25 @@ impl Fence {
 }
 
 impl FenceState {
+    /// See [`Divergence::lacks_majority`].
+    fn lacks_majority(&self, voters: &[Peer]) -> bool {
+        let disputed_index = |voter: &Peer| {
+            let found = self.other_hashes.get(&voter.id)?;
+            let is_decided = self.is_fenced
+                || self.summaries.get(&voter.id).is_some_and(|summary| summary.is_fenced)
+                || self.logs_differ(self.me, voter.id);
+            (found.is_repeated && !is_decided).then_some(found.index)
+        };
+        let Some(index) = voters.iter().filter_map(disputed_index).max() else { return false };
+
+        // The hash is cumulative, so only a match from that index on counts.
+        let agrees = |id: PeerId| {
+            let has_matched = self.same_hashes.get(&id).is_some_and(|agreed| *agreed >= index);
+            id == self.me || has_matched && !self.other_hashes.contains_key(&id)
+        };
+        2 * voters.iter().filter(|voter| agrees(voter.id)).count() <= voters.len()
+    }
+
     /// Whether one of two replicas has found that their logs differ.
     fn logs_differ(&self, one: PeerId, other: PeerId) -> bool {
         let has_found = |finder, peer| match self.summaries.get(&finder) {
@@ -292,6 +329,58 @@ mod tests {
             let found = fence.divergence(&voters(3), &[]);
             assert!(fence.may_send() && !found.logs_differ);
             assert_eq!((found.differing.len(), found.outvoted.len()), (3, 0));
+            assert!(found.lacks_majority);
+        }
+    }
+
+    const GOOD: &[(u64, &str)] = &[(1, "switch"), (1, "a"), (1, "b")];
+    const BAD: &[(u64, &str)] = &[(1, "switch"), (1, "x"), (1, "b")];
+
+    fn summary_of(log: &[(u64, &str)]) -> ReplicaSummary {
+        Fence::new(0, history(log, log.len()).into(), false).summary(3)
+    }
+
+    #[test]
+    fn voters_that_are_behind_silent_or_restarted_never_stop_writes() {
+        for count in 1..=5 {
+            let fence = Fence::new(1, history(GOOD, 3).into(), false);
+            for applied in [3, 3, 0, 0, 1, 1, 2, 2, 3] {
+                fence.compare(vec![(2, summary_of(&GOOD[..applied]))], &voters(count));
+                fence.compare(Vec::new(), &voters(count));
+                assert!(!fence.divergence(&voters(count), &[]).lacks_majority);
+            }
+        }
+    }
+
+    #[test]
+    fn only_a_repeated_difference_from_a_voter_stops_writes() {
+        let fence = Fence::new(1, history(GOOD, 3).into(), false);
+        let stops_after = |log| {
+            fence.compare(vec![(2, summary_of(log))], &voters(2));
+            fence.divergence(&voters(2), &[]).lacks_majority
+        };
+        assert_eq!([BAD, GOOD, BAD, BAD].map(stops_after), [false, false, false, true]);
+
+        assert!(!fence.divergence(&voters(1), &voters(2)[1..]).lacks_majority, "it is a learner");
+        assert!(!stops_after(GOOD));
+    }
+
+    #[test]
+    fn writes_resume_when_a_third_voter_agrees_at_the_disputed_index() {
+        let fence = compared(&[GOOD, BAD], &voters(3)).remove(0);
+        let stops_after = |applied: usize| {
+            fence.compare(vec![(3, summary_of(&GOOD[..applied]))], &voters(3));
+            fence.divergence(&voters(3), &[]).lacks_majority
+        };
+        assert_eq!([1, 3].map(stops_after), [true, false]);
+    }
+
+    #[test]
+    fn an_outvoted_voter_or_another_log_stops_no_writes() {
+        for logs in [&[BAD, GOOD, GOOD][..], &[OLD, NEW, NEW], &[OLD, NEW]] {
+            for fence in compared(logs, &voters(3)) {
+                assert!(!fence.divergence(&voters(3), &[]).lacks_majority, "{logs:?}");
+            }
         }
     }
 }

@@ -32,6 +32,71 @@ fn the_page_about_recovery_works_as_written() {
     page.finish();
 }
 
+// Situation: each server gets another result from the same log entry. Claim: writes stop, reads and backups work, and the page's steps
+// lead to a healthy cluster with every job.
+#[test]
+#[ignore = "slow"]
+fn servers_that_differ_with_no_majority_stop_writing_until_they_are_restored() {
+    let page = Page::named("recover");
+    let site = TestNetwork::with_cluster(&Page::named("cluster"));
+    let [n1, n2, n3] = site.servers();
+    n1.sh("sudo queue add --id first; sudo queue add --id plumless-plumless");
+    for server in site.servers() {
+        server.await_output("sudo queue status -o json | jq .work.total_items", "2");
+    }
+    for server in site.servers() {
+        server.sh("sudo systemctl stop quorate");
+    }
+    rename_in_log(&n2, "buckeroo-plumless");
+    rename_in_log(&n3, "plumless-buckeroo");
+    for server in site.servers() {
+        server.sh("sudo systemctl start quorate");
+    }
+
+    for server in site.servers() {
+        server.await_output("sudo queue status -o json", "all writes are refused");
+    }
+    for server in site.servers() {
+        server.await_output("sudo queue get first", "first pending");
+        let refusal = server.try_sh("sudo queue add --id refused --timeout 2s");
+        assert!(refusal.stderr.contains("writes have stopped"), "{refusal:?}");
+        assert_ne!(server.try_sh("sudo queue claim --worker w --timeout 2s").code, Some(0));
+        server.sh("sudo queue backup running.backup; sudo queue backup --verify running.backup");
+    }
+
+    for server in site.servers() {
+        server.with("USER", "ann").run(&page.block("node fenced.backup"));
+        server.run(&page.block("node.old"));
+    }
+    n1.run(&page.block("restore last.backup").with("last.backup", "fenced.backup"));
+    for server in [&n2, &n3] {
+        server.sh("sudo systemctl start quorate");
+    }
+    n1.run(&page.block("add-voter n2"));
+    site.await_servers();
+    for server in [&n2, &n3] {
+        for step in ["spare.key", "--slurpfile", "--file missing"] {
+            server.run(&page.block(step));
+        }
+    }
+
+    n3.sh("sudo queue add --id last");
+    let jobs = "first\nplumless-plumless\nbuckeroo-plumless\nplumless-buckeroo\nlast";
+    for server in site.servers() {
+        assert_eq!(server.sh("sudo queue list"), jobs);
+        server.await_output("sudo queue status --check && echo passed", "passed");
+    }
+}
+
+/// Renames the job `plumless-plumless` in a stopped server's log. The record stays valid, because `buckeroo` has the same CRC-32.
+fn rename_in_log(server: &Machine<'_>, id: &str) {
+    let segment = server.sh("grep -l plumless-plumless /var/lib/quorate/node/log/*");
+    let mut bytes = fs::read(&segment).unwrap();
+    let start = bytes.windows(id.len()).position(|bytes| bytes == b"plumless-plumless").unwrap();
+    bytes[start..start + id.len()].copy_from_slice(id.as_bytes());
+    fs::write(&segment, bytes).unwrap();
+}
+
 /// Runs `replace-voter`. While the others still hear the old server, the page promises a conflict.
 fn replace_voter(server: &Machine<'_>, block: &Block) {
     assert!(until(TIMEOUT, || {

@@ -294,7 +294,7 @@ impl From<Unavailable> for Failure {
         };
         let (code, retry_after_ms) = match reason {
             NotAppliedReason::NoLeader => (Code::NoLeader, 500),
-            NotAppliedReason::NotReady => (Code::NotReady, 1000),
+            NotAppliedReason::NotReady | NotAppliedReason::ReplicasDiffer => (Code::NotReady, 1000),
             NotAppliedReason::ShuttingDown => (Code::ShuttingDown, 1000),
             NotAppliedReason::DiskFull => (Code::DiskFull, SHORTAGE_RETRY_AFTER_MS),
             NotAppliedReason::MemoryFull => (Code::MemoryFull, SHORTAGE_RETRY_AFTER_MS),

@@ -31,6 +31,9 @@ pub enum NotAppliedReason {
     /// A voter is short of memory, so adds are refused, and perhaps long results.
     #[error("a voter is short of memory")]
     MemoryFull,
+    /// The voters got different results from the same entries, and no majority agrees.
+    #[error("the servers have different data, so writes have stopped (see `queue status`)")]
+    ReplicasDiffer,
     /// A command is too long for the log.
     #[error("a command of {bytes} bytes exceeds the log's limit of {bytes_max}")]
     TooLarge {

@@ -3,7 +3,10 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard},
+    sync::{
+        Arc, Mutex, MutexGuard,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -29,6 +32,8 @@ pub(crate) struct ReplicaMonitor {
     replica: Replica<Machine>,
     peers: PeerClient,
     state: Mutex<MonitorState>,
+    /// [`Divergence::lacks_majority`] after the last comparison. Every write reads it.
+    stops_writes: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -46,6 +51,7 @@ impl ReplicaMonitor {
             replica: shared.replica.clone(),
             peers: shared.peers.clone(),
             state: Mutex::default(),
+            stops_writes: AtomicBool::new(false),
         }
     }
 
@@ -57,6 +63,11 @@ impl ReplicaMonitor {
             other_cluster: self.own_other_cluster(),
             transfers: self.replica.transfers(),
         }
+    }
+
+    /// Whether this node refuses all writes, because the voters' data differs and no majority has this node's.
+    pub(crate) fn stops_writes(&self) -> bool {
+        self.stops_writes.load(Ordering::Relaxed)
     }
 
     /// The stage in which this node is stalled.
@@ -119,6 +130,7 @@ impl ReplicaMonitor {
             self.lock().reports.insert(peer.id, (Instant::now(), condition));
         }
         self.replica.compare(summaries).await;
+        self.stops_writes.store(self.replica.divergence().lacks_majority, Ordering::Relaxed);
     }
 
     fn of(&self, peer: PeerId) -> Option<ReplicaCondition> {
@@ -144,7 +156,13 @@ pub(super) async fn watch(health: Arc<HealthMonitor>) {
             tracing::info!("the servers no longer have different data");
         } else if divergence != before {
             let (servers, outvoted) = (names(&divergence.differing), names(&divergence.outvoted));
-            tracing::error!(servers, outvoted, "servers have different data: run `queue status`");
+            let stops_writes = divergence.lacks_majority;
+            tracing::error!(
+                servers,
+                outvoted,
+                stops_writes,
+                "servers have different data: run `queue status`"
+            );
         }
         let other = monitor.other_cluster();
         if let Some(Peer { label, address, .. }) = other.as_ref().filter(|_| !had_other) {

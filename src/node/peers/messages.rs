@@ -51,6 +51,7 @@ impl From<NotAppliedReason> for AttemptError {
             NotAppliedReason::NoLeader
             | NotAppliedReason::NotReady
             | NotAppliedReason::ShuttingDown
+            | NotAppliedReason::ReplicasDiffer
             | NotAppliedReason::TooLarge { .. } => Self::NotProposed,
         }
     }

@@ -38,6 +38,7 @@ pub(crate) struct RequestExecutor {
     lifecycle: Lifecycle,
     routing: Arc<Routing>,
     upgrade: Arc<UpgradeTracker>,
+    health: Arc<HealthMonitor>,
     guard: Arc<ResourceGuard>,
     cluster_clock: Arc<ClusterClock>,
     admission: Arc<Admission>,
@@ -62,6 +63,7 @@ impl RequestExecutor {
             lifecycle: shared.lifecycle.clone(),
             routing: Arc::clone(routing),
             upgrade: Arc::clone(upgrade),
+            health: Arc::clone(health),
             guard: Arc::new(ResourceGuard::new(shared, Arc::clone(health))),
             cluster_clock: Arc::new(ClusterClock::new(Arc::clone(&shared.clock))),
             admission: Admission::new(limits),
@@ -175,13 +177,13 @@ impl RequestExecutor {
 
     /// Makes one attempt on this node, which leads.
     pub(crate) async fn propose(&self, work: EncodedCommands, deadline: Instant) -> AttemptResult {
-        self.check_log_version()?;
+        self.check_writable()?;
         self.proposed.submit(self.guard.admit(work)?, deadline).await
     }
 
     /// Makes one attempt through another node, which leads.
     pub(crate) async fn forward(&self, work: EncodedCommands, deadline: Instant) -> AttemptResult {
-        self.check_log_version()?;
+        self.check_writable()?;
         self.forwarded.submit(work, deadline).await
     }
 
@@ -194,7 +196,7 @@ impl RequestExecutor {
         if !self.routing.leads() {
             return Err(AttemptError::NotProposed);
         }
-        self.check_log_version()?;
+        self.check_writable()?;
         let deadline =
             Instant::now() + remaining.min(Duration::from_millis(submitted.remaining_ms));
         let work = EncodedCommands::received(submitted.commands).map_err(|reason| {
@@ -205,9 +207,12 @@ impl RequestExecutor {
         Ok(self.proposed.enqueue(work.admit(&self.admission)?, deadline))
     }
 
-    /// Keeps all commands out of a log that is too old for them. Its replicas may be unable to read them.
-    fn check_log_version(&self) -> Result<(), AttemptError> {
-        if self.upgrade.has_reached(Version::OLDEST_SERVED) {
+    /// Keeps all commands out of a log that is too old for them. Its replicas may be unable to read them. Also keeps everything,
+    /// even ticks, out of the log of replicas that differ with no majority: each entry could spread the difference.
+    fn check_writable(&self) -> Result<(), AttemptError> {
+        if self.upgrade.has_reached(Version::OLDEST_SERVED)
+            && !self.health.replicas().stops_writes()
+        {
             Ok(())
         } else {
             Err(AttemptError::NotProposed)
@@ -219,9 +224,14 @@ impl RequestExecutor {
         self.guard.check_memory(work).map_err(Unavailable::NotApplied)
     }
 
-    /// The error for work whose deadline has passed. It may have waited for space on a disk.
+    /// The error for work whose deadline has passed. It may have waited for the replicas to agree, or for space on a disk.
     pub(crate) fn give_up_on(&self, work: &EncodedCommands, retry: RetryState) -> Unavailable {
         match self.give_up(retry) {
+            Unavailable::NotApplied(NotAppliedReason::NoLeader)
+                if self.health.replicas().stops_writes() =>
+            {
+                Unavailable::NotApplied(NotAppliedReason::ReplicasDiffer)
+            }
             Unavailable::NotApplied(NotAppliedReason::NoLeader)
                 if self.routing.route() != Route::Nowhere
                     && self.guard.lacks_disk_for(work.refused_from) =>

@@ -67,6 +67,7 @@ fn every_reason_for_being_unavailable_has_its_row() {
     let cases = [
         (NotAppliedReason::NoLeader, Code::NoLeader),
         (NotAppliedReason::NotReady, Code::NotReady),
+        (NotAppliedReason::ReplicasDiffer, Code::NotReady),
         (NotAppliedReason::ShuttingDown, Code::ShuttingDown),
         (NotAppliedReason::DiskFull, Code::DiskFull),
         (NotAppliedReason::MemoryFull, Code::MemoryFull),

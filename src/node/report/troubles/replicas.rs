@@ -85,18 +85,24 @@ fn outvoted(seen: &Observations, peer: &Peer) -> Problem {
 
 /// Reports servers that differ while no majority is known to agree.
 fn undecided(seen: &Observations) -> Option<Problem> {
-    let divergence = Some(&seen.divergence).filter(|it| it.outvoted.is_empty())?;
-    divergence.differing.first()?;
+    let divergence = &seen.divergence;
+    let is_decided = !divergence.outvoted.is_empty() && !divergence.lacks_majority;
+    if divergence.differing.is_empty() || is_decided {
+        return None;
+    }
+
     let servers = names(divergence.differing.iter().map(|peer| peer.label.as_str()));
-    let so = if divergence.logs_differ {
+    let so = if divergence.lacks_majority {
+        "They got different results from the same changes, so all writes are refused. Reads and backups still work"
+    } else if divergence.logs_differ {
         "One of them came back with older data. They refuse each other, and keep what they have"
     } else {
-        "They got different results from the same changes, and go on with them"
+        "They got different results from the same changes"
     };
     let text = format!("{servers} have different data, and no majority is known to agree. {so}.");
-    let remedy = format!(
+    let remedy = String::from(
         "Start the voters that are down. If that doesn't decide it, stop all servers, save each with \
-         `queue backup --data-dir DIR FILE`, and restore the best backup: see {MANUAL}."
+         `queue backup --data-dir DIR FILE`, and restore the best backup: see \"No majority has the same data\" in docs/recover.md.",
     );
     let headline = "The servers have different data";
     Some(Problem::new(ProblemCode::ReplicasDiffer, Severity::Critical, "", headline, text, remedy))
