@@ -20,8 +20,9 @@ async fn add_all(site: &TestNode, names: &[String], job: &Value) {
         job["work_id"] = json!(name);
         job
     };
-    site.call("/work/add_batch", json!({"items": names.iter().map(with_id).collect::<Vec<_>>()}))
-        .await;
+    let items: Vec<_> = names.iter().map(with_id).collect();
+    let added = site.call("/work/add_batch", json!({"items": items, "atomic": false})).await;
+    assert_eq!(added["count"], names.len());
 }
 
 /// The number of entries that the server has applied.
@@ -144,16 +145,19 @@ async fn a_claim_gets_all_dependencies_of_many_jobs() {
 #[ignore = "slow"]
 async fn jobs_that_are_added_together_have_a_limit_of_dependencies() {
     let site = site().await;
-    let jobs = vec![json!({"depends_on": vec!["a"; 1000]}); 101];
+    let jobs = vec![json!({"depends_on": vec!["a"; 1000]}); 11];
     let refused = site.post("/work/add_batch", &json!({"items": jobs}).to_string()).await;
     assert_eq!(refused.failed(400, "invalid_argument")["field"], "items");
-    assert!(refused.json()["error"].as_str().unwrap().contains("100000"), "{refused:?}");
+    assert!(
+        refused.json()["error"].as_str().unwrap().contains("the most is 10000."),
+        "{refused:?}"
+    );
     site.refuses("/work/complete", json!({"work_id": "a", "token": 1, "then": jobs}), "then").await;
 
     site.add(json!({"work_id": "a"})).await;
-    let within = site.call("/work/add_batch", json!({"items": jobs[..100]})).await;
+    let within = site.call("/work/add_batch", json!({"items": jobs[..10]})).await;
     let apart = site.call("/work/add_batch", json!({"items": jobs, "atomic": false})).await;
-    assert_eq!((&within["count"], &apart["count"]), (&json!(100), &json!(101)));
+    assert_eq!((&within["count"], &apart["count"]), (&json!(10), &json!(11)));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -256,6 +256,14 @@ mod tests {
     }
 
     #[test]
+    fn a_batch_has_at_most_10_000_dependencies() {
+        let line = format!("{{\"depends_on\": {:?}}}\n", vec!["a"; 1000]);
+        let sizes: Vec<_> =
+            batches(&line.repeat(21)).iter().map(|batch| batch.jobs.len()).collect();
+        assert_eq!(sizes, [10, 10, 1]);
+    }
+
+    #[test]
     fn only_unrelated_jobs_are_sent_in_pieces() {
         let plain = format!("{{\"payload\": \"{}\"}}\n", "x".repeat(300_000)).repeat(4);
         let pieces = |field: &str| {
