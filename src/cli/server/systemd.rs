@@ -46,7 +46,9 @@ fn send(socket: &str, line: &str) -> io::Result<()> {
 fn address(socket: &str) -> io::Result<SocketAddr> {
     #[cfg(target_os = "linux")]
     if let Some(name) = socket.strip_prefix('@') {
-        return std::os::linux::net::SocketAddrExt::from_abstract_name(name);
+        use std::os::linux::net::SocketAddrExt as _;
+
+        return SocketAddr::from_abstract_name(name);
     }
     SocketAddr::from_pathname(socket)
 }
