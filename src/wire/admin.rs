@@ -96,10 +96,13 @@ impl ConfigChange {
 }
 
 fn setting(key: &str, json: &str) -> Result<(String, String), ApiError> {
-    let value = match serde_json::from_str(json) {
-        Ok(Value::String(text)) => text,
-        Ok(value @ (Value::Number(_) | Value::Bool(_))) => value.to_string(),
-        _ => return Err(ApiError::invalid(key, "must be a string, a number, true or false")),
+    let invalid = || ApiError::invalid(key, "must be a string, a number, true or false");
+    if json.starts_with(['[', '{']) {
+        return Err(invalid());
+    }
+    let value = match serde_json::from_str(json).map_err(|_| invalid())? {
+        Value::String(text) => text,
+        scalar => scalar.to_string(),
     };
     Ok((key.to_owned(), value))
 }

@@ -97,7 +97,7 @@ codes! {
     NoLeader "no_leader" 503 Later No
         "The cluster had no leader for as long as the request could wait (`X-Queue-Hold-Ms`, else `hold_ms`). `Retry-After` says when to retry.";
     NotReady "not_ready" 503 Later No
-        "This server isn't in a cluster, or has reached `max_connections`. From `GET /ready`: a check fails, and `details.checks` lists all checks. `Retry-After` says when to retry.";
+        "This server isn't in a cluster, has reached `max_connections`, or refuses writes because the servers have different data. From `GET /ready`: a check fails, and `details.checks` lists all checks. `Retry-After` says when to retry.";
     ShuttingDown "shutting_down" 503 Later No
         "This server is stopping. Send the request to another server, or retry after `Retry-After`.";
     DiskFull "disk_full" 503 Later No
@@ -146,6 +146,8 @@ impl ApiError {
     /// The error `invalid_argument` for `field`. `reason` follows the field's name and says what is valid: "must be an
     /// integer from 0 to 100".
     pub fn invalid(field: &str, reason: impl fmt::Display) -> Self {
+        // An unknown field's name may be as long as the body.
+        let field = &field[..field.floor_char_boundary(256)];
         Self::new(Code::InvalidArgument, format!("`{field}` {reason}.")).with("field", field)
     }
 

@@ -1,11 +1,14 @@
 //! Reads the fields of a request one by one, so that every error names its field and says how to fix it.
+//!
+//! A parsed value can take eighty times the memory of its JSON, and the server's budget counts only the JSON. So nothing here is
+//! parsed without a bound on its size.
 
 use std::{borrow::Cow, collections::BTreeMap, fmt, ops::RangeInclusive};
 
 use schemars::JsonSchema;
 use serde::{
     Deserialize, Deserializer,
-    de::{DeserializeOwned, Error as _, MapAccess, SeqAccess, Visitor},
+    de::{DeserializeOwned, Error as _, IgnoredAny, MapAccess, SeqAccess, Visitor},
 };
 use serde_json::{error::Category, value::RawValue};
 
@@ -14,6 +17,11 @@ use super::{
     text::readable,
 };
 use crate::queue::{InvalidName, Patch, RequestId, Token};
+
+/// The most fields of an object, and the most parts of a value that is parsed as a whole. Payloads and results aren't parsed.
+const PARTS_MAX: usize = 16_384;
+/// The longest string in a value that is parsed as a whole, bytes. serde's errors quote a string, at up to six times its length.
+const STRING_BYTES_MAX: usize = 64 << 10;
 
 /// The fields of a JSON object, in their order. Each field can be taken once; a taken field is `None`.
 #[derive(Debug)]
@@ -77,6 +85,33 @@ fn depth(json: &[u8]) -> usize {
         deepest = deepest.max(depth);
     }
     deepest
+}
+
+/// Parses a field's value. `None` if it has another type, or is larger than any valid value.
+pub(super) fn parse<T: DeserializeOwned>(raw: &RawValue) -> Option<T> {
+    if is_oversized(raw) { None } else { serde_json::from_str(raw.get()).ok() }
+}
+
+/// Whether a value exceeds [`PARTS_MAX`] or [`STRING_BYTES_MAX`].
+fn is_oversized(raw: &RawValue) -> bool {
+    if raw.get().len() <= PARTS_MAX {
+        return false;
+    }
+
+    let mut parts = 0;
+    let mut bytes = raw.get().as_bytes().iter();
+    while let Some(byte) = bytes.next() {
+        let left_bytes = bytes.len();
+        match byte {
+            b'[' | b'{' | b',' => parts += 1,
+            b'"' => skip_string(&mut bytes),
+            _ => {}
+        }
+        if parts > PARTS_MAX || left_bytes - bytes.len() > STRING_BYTES_MAX {
+            return true;
+        }
+    }
+    false
 }
 
 fn skip_string(bytes: &mut std::slice::Iter<'_, u8>) {
@@ -185,8 +220,10 @@ impl<'body> Fields<'body> {
         wanted: impl fmt::Display,
     ) -> Result<Option<T>, ApiError> {
         let Some(raw) = self.given(name) else { return Ok(None) };
-        let value = serde_json::from_str(raw.get());
-        value.map(Some).map_err(|_| ApiError::invalid(name, format!("must be {wanted}")))
+        parse(raw).map(Some).ok_or_else(|| {
+            let excess = if is_oversized(raw) { "is too large, and " } else { "" };
+            ApiError::invalid(name, format!("{excess}must be {wanted}"))
+        })
     }
 
     /// Takes a text for people, and accepts any value: half a surrogate pair becomes U+FFFD, and values other than
@@ -213,6 +250,11 @@ impl<'body> Fields<'body> {
         parse: fn(&str) -> Result<T, InvalidName>,
     ) -> Result<Vec<T>, ApiError> {
         let Some(raw) = self.given(name) else { return Ok(Vec::new()) };
+        if is_oversized(raw) {
+            let reason =
+                format!("must have at most {} entries, each a name", super::BATCH_ITEMS_MAX);
+            return Err(ApiError::invalid(name, reason));
+        }
         let is_one = raw.get().starts_with('"');
         let names: Result<Vec<String>, _> = if is_one {
             serde_json::from_str(raw.get()).map(|name| vec![name])
@@ -279,7 +321,7 @@ impl<'body> Fields<'body> {
         );
         let Some(raw) = self.given(name) else { return Ok(None) };
         let ms = if raw.get().starts_with('"') {
-            serde_json::from_str(raw.get()).ok().and_then(|text: String| parse_duration_ms(&text))
+            parse(raw).and_then(|text: String| parse_duration_ms(&text))
         } else {
             whole(raw).and_then(|ms| ms.checked_mul(unit_ms))
         };
@@ -349,12 +391,11 @@ impl<'body> Fields<'body> {
     pub(super) fn items(&mut self, name: &str) -> Result<Option<Vec<&'body RawValue>>, ApiError> {
         let wanted = format_args!("must be a list of at most {} items", super::BATCH_ITEMS_MAX);
         let Some(raw) = self.raw(name) else { return Ok(None) };
-        let items: Vec<&RawValue> =
-            serde_json::from_str(raw.get()).map_err(|_| ApiError::invalid(name, wanted))?;
-        if items.len() > super::BATCH_ITEMS_MAX {
-            return Err(ApiError::invalid(name, wanted).with("count", items.len()));
+        let list = RawList::of(raw).ok_or_else(|| ApiError::invalid(name, wanted))?;
+        if list.count > super::BATCH_ITEMS_MAX {
+            return Err(ApiError::invalid(name, wanted).with("count", list.count));
         }
-        Ok(Some(items))
+        Ok(Some(list.items))
     }
 
     /// Rejects fields that were not taken, because they are unknown.
@@ -406,9 +447,8 @@ impl<'body> Fields<'body> {
     reason = "it is whole, and below 2^53"
 )]
 fn whole(raw: &RawValue) -> Option<u64> {
-    let exact = serde_json::from_str(raw.get()).ok();
-    exact.or_else(|| {
-        let number: f64 = serde_json::from_str(raw.get()).ok()?;
+    parse(raw).or_else(|| {
+        let number: f64 = parse(raw)?;
         let is_whole = number.fract() == 0.0 && (0.0..9_007_199_254_740_992.0).contains(&number);
         is_whole.then_some(number as u64)
     })
@@ -420,19 +460,25 @@ pub(super) fn missing(field: &str, hint: &str) -> ApiError {
 }
 
 const DUPLICATE: &str = "duplicate field `";
+const TOO_MANY_FIELDS: &str = "too many fields";
 
-/// The error for valid JSON that has a field twice, or isn't an object.
+/// The error for valid JSON that has a field twice, has too many fields, or isn't an object.
 fn misfit(error: &serde_json::Error) -> ApiError {
     let error = error.to_string();
     match error.strip_prefix(DUPLICATE).and_then(|rest| rest.rsplit_once('`')) {
         Some((field, _)) => ApiError::invalid(field, "was sent twice; send it once"),
+        None if error.starts_with(TOO_MANY_FIELDS) => {
+            let reason =
+                format!("must have at most {PARTS_MAX} fields; put a job's data in `payload`");
+            ApiError::invalid("body", reason)
+        }
         None => ApiError::invalid("body", "must be a JSON object"),
     }
 }
 
 impl<'de> Deserialize<'de> for Fields<'de> {
     fn deserialize<D: Deserializer<'de>>(source: D) -> Result<Self, D::Error> {
-        source.deserialize_map(FieldsVisitor)
+        source.deserialize_any(FieldsVisitor)
     }
 }
 
@@ -449,26 +495,75 @@ impl<'de> Visitor<'de> for FieldsVisitor {
         f.write_str("a JSON object")
     }
 
+    // The default error quotes the string.
+    fn visit_str<E: serde::de::Error>(self, _: &str) -> Result<Self::Value, E> {
+        Err(E::custom("a string"))
+    }
+
     fn visit_map<M: MapAccess<'de>>(self, mut map: M) -> Result<Self::Value, M::Error> {
         let mut fields = Vec::new();
         while let Some((Name(name), value)) = map.next_entry::<Name<'_>, &RawValue>()? {
+            if fields.len() == PARTS_MAX {
+                return Err(M::Error::custom(TOO_MANY_FIELDS));
+            }
             fields.push((name, Some(value)));
         }
         let mut names: Vec<&str> = fields.iter().map(|(name, _)| &**name).collect();
         names.sort_unstable();
         match names.windows(2).find(|pair| pair[0] == pair[1]) {
             None => Ok(Fields { fields }),
-            Some(pair) => Err(M::Error::custom(format_args!("{DUPLICATE}{}`", pair[0]))),
+            Some(pair) => Err(M::Error::custom(format_args!("{DUPLICATE}{:.256}`", pair[0]))),
         }
     }
 }
 
-/// A list of at most 1000 objects.
+/// The first 1000 values of a list, unchanged.
+pub(super) struct RawList<'body> {
+    pub(super) items: Vec<&'body RawValue>,
+    /// The number of values in the whole list.
+    pub(super) count: usize,
+}
+
+impl<'body> RawList<'body> {
+    /// `None` if the value isn't a list.
+    pub(super) fn of(raw: &'body RawValue) -> Option<Self> {
+        if !raw.get().starts_with('[') {
+            return None;
+        }
+        serde_json::Deserializer::from_str(raw.get()).deserialize_seq(RawListVisitor).ok()
+    }
+}
+
+struct RawListVisitor;
+
+impl<'de> Visitor<'de> for RawListVisitor {
+    type Value = RawList<'de>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a list")
+    }
+
+    fn visit_seq<S: SeqAccess<'de>>(self, mut list: S) -> Result<Self::Value, S::Error> {
+        let mut items = Vec::new();
+        while items.len() < super::BATCH_ITEMS_MAX {
+            let Some(item) = list.next_element::<&RawValue>()? else { break };
+            items.push(item);
+        }
+
+        let mut count = items.len();
+        while list.next_element::<IgnoredAny>()?.is_some() {
+            count += 1;
+        }
+        Ok(RawList { items, count })
+    }
+}
+
+/// A list of at most 1000 objects, with at most [`PARTS_MAX`] fields in all.
 pub(super) struct Objects<'body>(pub(super) Vec<Fields<'body>>);
 
 impl<'de: 'body, 'body> Deserialize<'de> for Objects<'body> {
     fn deserialize<D: Deserializer<'de>>(source: D) -> Result<Self, D::Error> {
-        let objects: Vec<Fields<'de>> = source.deserialize_seq(ObjectsVisitor)?;
+        let objects: Vec<Fields<'de>> = source.deserialize_any(ObjectsVisitor)?;
         Ok(Self(objects))
     }
 }
@@ -482,10 +577,17 @@ impl<'de> Visitor<'de> for ObjectsVisitor {
         f.write_str("a list of JSON objects")
     }
 
+    // The default error quotes the string.
+    fn visit_str<E: serde::de::Error>(self, _: &str) -> Result<Self::Value, E> {
+        Err(E::custom("a string"))
+    }
+
     fn visit_seq<S: SeqAccess<'de>>(self, mut list: S) -> Result<Self::Value, S::Error> {
         let mut objects = Vec::new();
+        let mut field_count = 0;
         while let Some(object) = list.next_element::<Fields<'de>>()? {
-            if objects.len() == super::BATCH_ITEMS_MAX {
+            field_count += object.fields.len();
+            if objects.len() == super::BATCH_ITEMS_MAX || field_count > PARTS_MAX {
                 return Err(S::Error::custom("too many items"));
             }
             objects.push(object);
@@ -494,5 +596,7 @@ impl<'de> Visitor<'de> for ObjectsVisitor {
     }
 }
 
+#[cfg(test)]
+mod allocation_tests;
 #[cfg(test)]
 mod tests;

@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 
 use super::{
     ApiError, LEASE_MS, Needs, PAYLOAD_BYTES_MAX,
-    fields::{Fields, Objects, checked_text, missing},
+    fields::{Fields, Objects, RawList, checked_text, missing, parse},
     hint,
     needs::needs,
     schema::DurationMs,
@@ -25,8 +25,8 @@ pub(super) const DELAY_MS_MAX: u64 = 100 * 365 * 24 * 3_600_000;
 /// The maximum number of jobs that one job may wait for.
 pub const DEPENDENCIES_MAX: usize = 1000;
 /// The most dependencies that the jobs of an atomic batch, or of a `then`, may have in all. All other calls wait while the
-/// servers look them up.
-pub const BATCH_DEPENDENCIES_MAX: usize = 100_000;
+/// servers look them up, and ten times as many took long enough to cause an election.
+pub const BATCH_DEPENDENCIES_MAX: usize = 10_000;
 
 /// `POST /work/add`, and one item of `add_batch` and of `then`. Every field is optional.
 #[derive(Debug, Clone, Default, Serialize, JsonSchema)]
@@ -456,7 +456,7 @@ impl AddBatchRequest<Result<AddRequest, ApiError>> {
         Ok(batch)
     }
 
-    /// Scans each payload once. `None` if the body has a mistake other than in the values of a job.
+    /// Scans each payload once. `None` if the body has a mistake other than in the values of a job, or very many fields.
     fn in_one_pass(text: &str) -> Option<Self> {
         // serde would also read a struct from a list.
         if !text.trim_ascii_start().starts_with('{') {
@@ -464,8 +464,9 @@ impl AddBatchRequest<Result<AddRequest, ApiError>> {
         }
         let batch: WellFormedBatch<'_> = serde_json::from_str(text).ok()?;
         let request_id = batch.request_id.as_deref().map(RequestId::parse).transpose().ok()?;
+        let atomic = batch.atomic.map_or(Some(true), parse)?;
         let items = batch.items.0.into_iter().map(Ok).enumerate().map(add_item).collect();
-        Some(Self { items, atomic: batch.atomic.unwrap_or(true), request_id })
+        Some(Self { items, atomic, request_id })
     }
 
     /// Scans each payload three times, but can explain every mistake.
@@ -487,7 +488,8 @@ impl AddBatchRequest<Result<AddRequest, ApiError>> {
 struct WellFormedBatch<'body> {
     #[serde(borrow)]
     items: Objects<'body>,
-    atomic: Option<bool>,
+    #[serde(borrow)]
+    atomic: Option<&'body RawValue>,
     request_id: Option<String>,
 }
 
@@ -503,12 +505,9 @@ pub(super) fn then_items(fields: &mut Fields<'_>) -> Result<Vec<AddRequest>, Api
         return Ok(Vec::new());
     };
     let wanted = format!("must be a list of at most {} jobs", super::BATCH_ITEMS_MAX);
-    let items: Vec<&RawValue> =
-        serde_json::from_str(raw.get()).map_err(|_| ApiError::invalid("then", &wanted))?;
-    if items.len() > super::BATCH_ITEMS_MAX {
-        return Err(ApiError::invalid("then", wanted));
-    }
-    let jobs = items.into_iter().enumerate().map(|(index, raw)| {
+    let list = RawList::of(raw).filter(|list| list.count <= super::BATCH_ITEMS_MAX);
+    let list = list.ok_or_else(|| ApiError::invalid("then", wanted))?;
+    let jobs = list.items.into_iter().enumerate().map(|(index, raw)| {
         let job = Fields::of_raw(raw).and_then(AddRequest::of_fields);
         job.map_err(|error| error.at("then", index))
     });

@@ -3,6 +3,8 @@
 use std::{borrow::Cow, fmt::Write as _};
 
 const BACKSLASH: u8 = b'\\';
+/// The most control characters and invalid bytes in a report that is repaired. Each takes up to six bytes afterwards.
+const DAMAGED_BYTES_MAX: usize = 256 << 10;
 
 /// Replaces half surrogate pairs (`\ud83d`, a cut emoji) in JSON with U+FFFD. The JSON grammar allows them, so the
 /// server accepts and stores them, but many parsers reject them: `jq` 1.6, Python's `utf-8` encoder and most typed
@@ -58,11 +60,16 @@ pub(super) fn of_report<T, E>(
     read: impl Fn(&[u8]) -> Result<T, E>,
 ) -> Result<T, E> {
     read(body).or_else(|error| {
-        if !is_malformed(&error) {
+        if !is_malformed(&error) || damaged_bytes(body) > DAMAGED_BYTES_MAX {
             return Err(error);
         }
         read(repaired(&String::from_utf8_lossy(body)).as_bytes()).map_err(|_| error)
     })
+}
+
+fn damaged_bytes(body: &[u8]) -> usize {
+    let invalid_bytes: usize = body.utf8_chunks().map(|chunk| chunk.invalid().len()).sum();
+    invalid_bytes + body.iter().filter(|byte| **byte < b' ').count()
 }
 
 /// Escapes control characters and stray backslashes in the strings of JSON.

@@ -1,7 +1,11 @@
 //! Clients' texts as the audit shows them: harmless in logs, terminals and pages, without access tokens, and short.
 
-use std::{borrow::Cow, collections::BTreeMap};
+use std::{collections::BTreeMap, fmt};
 
+use serde::{
+    Deserializer as _,
+    de::{MapAccess, Visitor},
+};
 use serde_json::{Map, Value, value::RawValue};
 
 /// The longest text, characters.
@@ -38,33 +42,43 @@ fn is_plain(letter: char) -> bool {
     !letter.is_control() && !is_hidden
 }
 
-/// Cuts access tokens: somebody may send one where its name belongs.
-fn without_secrets(text: &str) -> Cow<'_, str> {
-    let secret = |at: usize| {
-        let rest = &text[at..];
-        let is_end = |letter: char| !letter.is_ascii_alphanumeric() && letter != '_';
-        let end = rest.find(is_end).unwrap_or(rest.len());
-        (end >= SECRET_MIN).then_some((at, at + end))
-    };
-    let found = SECRETS.iter().flat_map(|mark| text.match_indices(mark));
-    let first = found.filter_map(|(at, mark)| secret(at + mark.len())).min();
-    match first {
-        None => text.into(),
-        Some((from, to)) => format!("{}…{}", &text[..from], without_secrets(&text[to..])).into(),
+/// Cuts access tokens: somebody may send one where its name belongs. Stops when the text is too long to be shown.
+fn without_secrets(mut rest: &str) -> String {
+    let mut text = String::new();
+    while let Some(letter) = rest.chars().next()
+        && text.len() <= TEXT_MAX * size_of::<char>()
+    {
+        if let Some((mark, after)) = split_secret(rest) {
+            text.push_str(mark);
+            text.push('…');
+            rest = after;
+        } else {
+            text.push(letter);
+            rest = &rest[letter.len_utf8()..];
+        }
     }
+    text
+}
+
+/// If the text starts with an access token, returns the token's beginning and the text after the token.
+fn split_secret(text: &str) -> Option<(&'static str, &str)> {
+    let (mark, secret) = SECRETS.iter().find_map(|mark| Some((*mark, text.strip_prefix(mark)?)))?;
+    let after =
+        secret.trim_start_matches(|letter: char| letter.is_ascii_alphanumeric() || letter == '_');
+    (secret.len() - after.len() >= SECRET_MIN).then_some((mark, after))
 }
 
 /// These fields of a request's body as a JSON object; `None` if it has none of them. `a.b` is the field `b` of the object `a`.
 pub(crate) fn details(body: &[u8], names: &[&str]) -> Option<String> {
-    type Fields<'body> = BTreeMap<Cow<'body, str>, &'body RawValue>;
     let body = body.strip_prefix(b"\xef\xbb\xbf").unwrap_or(body);
-    let fields: Fields<'_> = serde_json::from_slice(body).ok()?;
+    let outer_names: Vec<&str> = names.iter().filter_map(|name| name.split('.').next()).collect();
+    let fields = named_fields(body, &outer_names)?;
+
     let found = names.iter().filter_map(|name| {
         let value = match name.split_once('.') {
             None => fields.get(*name).copied()?,
             Some((outer, inner)) => {
-                let outer: Fields<'_> = serde_json::from_str(fields.get(outer)?.get()).ok()?;
-                outer.get(inner).copied()?
+                named_fields(fields.get(outer)?.get().as_bytes(), &[inner])?.remove(inner)?
             }
         };
         Some(((*name).to_owned(), short(value.get())))
@@ -73,12 +87,49 @@ pub(crate) fn details(body: &[u8], names: &[&str]) -> Option<String> {
     (!found.is_empty()).then(|| Value::Object(found).to_string())
 }
 
+type Fields<'json> = BTreeMap<String, &'json RawValue>;
+
+/// These fields of an object. The body isn't validated yet, so the other fields must take no memory.
+fn named_fields<'json>(json: &'json [u8], names: &[&str]) -> Option<Fields<'json>> {
+    if !json.trim_ascii_start().starts_with(b"{") {
+        return None;
+    }
+    let mut source = serde_json::Deserializer::from_slice(json);
+    let fields = source.deserialize_map(NamedFieldsVisitor(names)).ok()?;
+    source.end().ok()?;
+    Some(fields)
+}
+
+struct NamedFieldsVisitor<'names>(&'names [&'names str]);
+
+impl<'json> Visitor<'json> for NamedFieldsVisitor<'_> {
+    type Value = Fields<'json>;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'json>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+        let mut fields = Fields::new();
+        while let Some((name, value)) = map.next_entry::<String, &RawValue>()? {
+            if self.0.contains(&name.as_str()) {
+                fields.insert(name, value);
+            }
+        }
+        Ok(fields)
+    }
+}
+
 /// Numbers, `true`, `false` and `null` as they are, and everything else as text.
 fn short(json: &str) -> Value {
+    // A parsed list or object can take eighty times the memory of its JSON.
+    if json.starts_with(['[', '{']) {
+        return shown(json).into();
+    }
     match serde_json::from_str(json) {
         Ok(Value::String(text)) => shown(&text).into(),
-        Ok(value @ (Value::Null | Value::Bool(_) | Value::Number(_))) => value,
-        _ => shown(json).into(),
+        Ok(scalar) => scalar,
+        Err(_) => shown(json).into(),
     }
 }
 
@@ -105,6 +156,19 @@ mod tests {
         let text = format!("/tokens/q0_{secret}/q1_{secret}_{secret}?");
         assert_eq!(shown(&text), "/tokens/q0_…/q1_…?");
         assert_eq!(shown("/queues/q0_mail"), "/queues/q0_mail");
+    }
+
+    #[test]
+    fn a_text_of_many_secrets_is_read_only_as_far_as_it_is_shown() {
+        let text = format!("q0_{} ", "a".repeat(SECRET_MIN)).repeat(200_000);
+        assert!(without_secrets(&text).len() < 1000);
+        assert_eq!(shown(&text), "q0_… ".repeat(40) + "…");
+    }
+
+    #[test]
+    fn other_fields_are_not_kept() {
+        let fields = named_fields(br#"{"a":1,"b":2,"c":3}"#, &["b"]).unwrap();
+        assert_eq!(fields.into_keys().collect::<Vec<_>>(), ["b"]);
     }
 
     #[test]

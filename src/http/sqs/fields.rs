@@ -47,6 +47,11 @@ impl<'de> Visitor<'de> for FieldsVisitor<'_> {
         formatter.write_str("an object or a list")
     }
 
+    // The default error quotes the string, at up to six times its length.
+    fn visit_str<E: de::Error>(self, _: &str) -> Result<RawJsonFields, E> {
+        Err(E::invalid_type(de::Unexpected::Other("string"), &self))
+    }
+
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<RawJsonFields, A::Error> {
         let mut parts = RawJsonFields::default();
         while let Some((name, value)) = map.next_entry::<String, &RawValue>()? {
@@ -136,6 +141,9 @@ impl RawJsonFields {
     /// The entries of a batch, each with its id.
     pub(super) fn entries(&self) -> Result<(Vec<String>, Vec<Self>), Failure> {
         let Some(json) = self.json("Entries") else { return Err(empty_batch()) };
+        if !json.starts_with(b"[") {
+            return Err(invalid("Entries must be a list."));
+        }
         let count = serde_json::from_slice::<Vec<IgnoredAny>>(json)
             .map_err(|_| invalid("Entries must be a list."))?
             .len();
