@@ -22,10 +22,9 @@ use crate::{
     queue::{JobId, JobView},
 };
 
-/// The most jobs and bytes that may wait to be written: as many jobs as ten log entries remove from the
+/// The most jobs that may wait to be written: as many jobs as ten log entries remove from the
 /// state.
 const WAITING_JOBS_MAX: usize = 20_000;
-const WAITING_BYTES_MAX: usize = 64 << 20;
 
 /// The archive's directory and limits.
 #[derive(Debug, Clone)]
@@ -79,11 +78,19 @@ enum StoreState {
 }
 
 impl DiskArchive {
+    /// The usual limit for the size of the jobs that wait to be written, bytes.
+    pub const BUFFER_BYTES: usize = 64 << 20;
+
     /// Creates an archive without opening it. Touches nothing on the disk.
     pub fn new(options: Options) -> Self {
+        Self::with_buffer(options, Self::BUFFER_BYTES)
+    }
+
+    /// Like [`DiskArchive::new`], with another limit than [`DiskArchive::BUFFER_BYTES`].
+    pub fn with_buffer(options: Options, buffer_bytes: usize) -> Self {
         let shared = Shared {
             options,
-            write_queue: WriteQueue::bounded(WAITING_JOBS_MAX, WAITING_BYTES_MAX),
+            write_queue: WriteQueue::bounded(WAITING_JOBS_MAX, buffer_bytes),
             unreadable: Arc::default(),
             allowed_bytes: AtomicU64::new(u64::MAX),
             must_delete: AtomicBool::default(),

@@ -58,6 +58,8 @@ impl Limits {
     /// The number of short-lived connections above [`Limits::connections_max`]. They serve health checks, metrics and the
     /// status, and refuse other requests with `not_ready`.
     pub const RESERVED_CONNECTIONS: usize = 16;
+    /// The memory of a TLS connection with a waiting claim, bytes.
+    pub const CONNECTION_BYTES: u64 = 40 << 10;
 }
 
 impl Default for Limits {

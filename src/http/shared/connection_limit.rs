@@ -89,8 +89,8 @@ impl ConnectionLimitMonitor {
                  part of them. At the limit, it refuses requests on new connections."
             ),
             format!(
-                "Raise `max_connections` on {name}, and its limit of open files (`ulimit -Hn`) if that is lower, then restart \
-                 {name}. Or run fewer clients."
+                "Raise `max_connections` on {name}, and its limit of open files (`ulimit -Hn`) or its memory limit if \
+                 that allows fewer, then restart {name}. Or run fewer clients."
             ),
         );
         Some(problem.dated(Some(WallMs(now.0.saturating_sub(lasted_ms))), None))

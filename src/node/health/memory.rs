@@ -100,23 +100,32 @@ fn line(text: &str, name: &str) -> Option<u64> {
 /// The least limit of the memory groups in `/proc/self/cgroup` and of all groups above them. In a container, the paths there
 /// may be those of its host; then only the container's own group is found, which is the root.
 fn limit_of(groups: &str, root: &Path) -> Option<u64> {
-    let limits = groups.lines().flat_map(|line| {
+    let mut limits = Vec::new();
+    for line in groups.lines() {
         let mut fields = line.splitn(3, ':').skip(1);
-        let (kinds, group) = (fields.next().unwrap_or(""), fields.next().unwrap_or("/"));
-        // Above `memory.high`, the system slows the process down to a crawl.
-        let (root, files): (_, &[&str]) = match kinds {
-            "" => (root.to_owned(), &["memory.max", "memory.high"]),
-            _ => (root.join("memory"), &["memory.limit_in_bytes"]),
-        };
-        let is_of_memory = kinds.is_empty() || kinds.split(',').any(|kind| kind == "memory");
-        let above = Path::new(group).ancestors().filter(move |_| is_of_memory);
-        let folders = above.filter_map(|group| Some(root.join(group.strip_prefix("/").ok()?)));
-        folders
-            .flat_map(|folder| files.iter().map(move |file| folder.join(file)))
-            .collect::<Vec<_>>()
-    });
-    // A group without a limit has the text `max` or a number that no machine reaches.
-    limits.filter_map(|path| fs::read_to_string(path).ok()?.trim().parse().ok()).min()
+        let kinds = fields.next().unwrap_or("");
+        let group = Path::new(fields.next().unwrap_or("/"));
+
+        for group in group.ancestors().filter_map(|group| group.strip_prefix("/").ok()) {
+            if kinds.is_empty() {
+                // Above `memory.high`, the system slows the process down to a crawl.
+                limits.extend(limit_in(&root.join(group).join("memory.max"), ""));
+                limits.extend(limit_in(&root.join(group).join("memory.high"), ""));
+            } else if kinds.split(',').any(|kind| kind == "memory") {
+                // cgroup v1 also reports the limit of the groups that a container can't see, such as that of an ECS task.
+                let folder = root.join("memory").join(group);
+                limits.extend(limit_in(&folder.join("memory.limit_in_bytes"), ""));
+                limits.extend(limit_in(&folder.join("memory.stat"), "hierarchical_memory_limit "));
+            }
+        }
+    }
+    limits.into_iter().min()
+}
+
+/// The number after `prefix` in a group's file. A group without a limit has the text `max` or a number that no machine reaches.
+fn limit_in(file: &Path, prefix: &str) -> Option<u64> {
+    let text = fs::read_to_string(file).ok()?;
+    text.lines().find_map(|line| line.strip_prefix(prefix))?.trim().parse().ok()
 }
 
 /// The memory of this node, as of the last check.
@@ -205,6 +214,14 @@ impl MemoryMonitor {
         self.lock().is_spent
     }
 
+    /// Whether a paused backup must end to free its copy of the state. At step 2, that requires a state that has shrunk since the
+    /// copy: otherwise the copy may cost nothing, and a full cluster needs its backups too.
+    pub(crate) fn must_free_copy(&self, copy_weight: u64, weight: u64) -> bool {
+        self.lack().is_some_and(|lack| {
+            lack.pressure() >= Pressure::NoResults || copy_weight > weight + lack.max_bytes / 32
+        })
+    }
+
     /// Notes that this many bytes are on their way into the state.
     pub(crate) fn note_added(&self, bytes: u64) {
         let added_bytes = self.added_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
@@ -222,9 +239,9 @@ impl MemoryMonitor {
         self.lock().limit_bytes = limit_bytes;
     }
 
-    /// Checks the memory. `weight` is the size of the state, and `reserved_bytes` what its jobs need to fail once. If the memory
-    /// can't be read, the last known values stay.
-    fn look(&self, weight: u64, reserved_bytes: u64) -> io::Result<()> {
+    /// Checks the memory. `weight` is the size of the state, and `reserved_bytes` what its jobs need to fail once. `held_bytes` is
+    /// the most that copies of the state and connections take. If the memory can't be read, the last known values stay.
+    fn look(&self, weight: u64, reserved_bytes: u64, held_bytes: u64) -> io::Result<()> {
         let now = self.meter.now()?;
         let mut known = self.lock();
         let limit_bytes = known.limit_bytes.unwrap_or(u64::MAX).min(now.machine_bytes);
@@ -232,10 +249,12 @@ impl MemoryMonitor {
         let spent_bytes = limit_bytes - SPENT_BYTES.clamp(limit_bytes / 16, limit_bytes / 8);
         // The process keeps the memory that a purge frees, so its size alone doesn't show whether there is headroom. Requests
         // can't count on that memory, because it lies in small pieces: the closer the process is to the limit, the less of it
-        // counts, so that every step of backpressure still comes in turn.
-        let kept_bytes = known.kept.follow(weight, now.process_bytes);
+        // counts, so that every step of backpressure still comes in turn. Jobs that have left the state aren't freed while a copy
+        // has them.
+        let kept_bytes = known.kept.follow(weight, now.process_bytes).saturating_sub(held_bytes);
         let room_bytes = kept_bytes.min(2 * spent_bytes.saturating_sub(now.process_bytes));
-        let most_bytes = weight + weight / 10 * 3 + beside_jobs_bytes(max_bytes);
+        let live_bytes = weight + held_bytes;
+        let most_bytes = live_bytes + live_bytes / 10 * 3 + beside_jobs_bytes(max_bytes);
         let used_bytes = now.process_bytes.saturating_sub(room_bytes).min(most_bytes);
         known.use_now = Some(MemoryUse { used_bytes: used_bytes + reserved_bytes, max_bytes });
         let was_short = known.lack.is_some_and(|lack| lack.pressure() >= Pressure::NoAdds);
@@ -345,9 +364,11 @@ pub(super) async fn watch(health: Arc<HealthMonitor>, replica: Replica<Machine>)
             read_aside(&health, MemoryMonitor::read_limit).await;
             limit_read_at = Some(Instant::now());
         }
-        let (weight, reserved_bytes) =
-            replica.look(|it| (it.state().weight(), it.state().reserved_weight()));
-        match read_aside(&health, move |memory| memory.look(weight, reserved_bytes)).await {
+        let (weight, reserved_bytes, held_bytes) = replica.look(|machine| {
+            (machine.state().weight(), machine.state().reserved_weight(), machine.held_bytes())
+        });
+        let look = move |memory: &MemoryMonitor| memory.look(weight, reserved_bytes, held_bytes);
+        match read_aside(&health, look).await {
             Ok(()) => was_readable = true,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 tracing::warn!("the memory guard is off: it needs the /proc of Linux");
@@ -421,7 +442,7 @@ mod tests {
 
     /// How short the memory is.
     fn degree(memory: &MemoryMonitor, weight_mb: u64) -> Option<MemorySeverity> {
-        memory.look(weight_mb * MB, 0).unwrap();
+        memory.look(weight_mb * MB, 0, 0).unwrap();
         memory.need().map(|lack| lack.degree)
     }
 
@@ -448,7 +469,7 @@ mod tests {
     #[test]
     fn the_reservation_for_failures_stops_only_adds() {
         let memory = memory(500, 4000, None);
-        memory.look(400 * MB, 600 * MB).unwrap();
+        memory.look(400 * MB, 600 * MB, 0).unwrap();
         assert_eq!(
             (memory.need().map(|lack| lack.degree), memory.is_spent()),
             (Some(Short), false)
@@ -494,6 +515,34 @@ mod tests {
         assert_eq!(degree(&full, 380), Some(Nearly));
     }
 
+    #[test]
+    fn evicted_results_count_while_a_copy_holds_them() {
+        let full = memory(860, 4000, None);
+        assert_eq!(degree(&full, 650), Some(Severe));
+        full.look(100 * MB, 0, 650 * MB).unwrap();
+        assert_eq!(full.use_now().unwrap().used_bytes, 860 * MB);
+        assert_eq!(full.need().map(|lack| lack.degree), Some(Severe));
+        assert_eq!(degree(&full, 100), None, "the copy is closed");
+    }
+
+    #[test]
+    fn a_small_copy_does_not_take_away_the_headroom_after_a_purge() {
+        let purged = memory(860, 4000, None);
+        purged.look(20 * MB, 0, 20 * MB).unwrap();
+        assert_eq!(purged.need(), None);
+    }
+
+    #[test]
+    fn a_copy_must_be_freed_at_step_3_and_at_step_2_if_the_state_has_shrunk() {
+        let must_free = |(process_mb, weight_mb)| {
+            let memory = memory(process_mb, 4000, None);
+            memory.look(weight_mb * MB, 0, 500 * MB).unwrap();
+            memory.must_free_copy(500 * MB, weight_mb * MB)
+        };
+        let cases = [(690, 100), (710, 500), (710, 400), (860, 500)];
+        assert_eq!(cases.map(must_free), [false, false, true, true]);
+    }
+
     /// A process whose size a test sets, in a group with this limit.
     #[derive(Debug)]
     struct GrowingMemory {
@@ -524,7 +573,7 @@ mod tests {
         memory.read_limit();
         let step = |permille: u64| {
             meter.process_bytes.store(limit_bytes / 1000 * permille, Ordering::Relaxed);
-            memory.look(weight_bytes(permille / 10), 0).unwrap();
+            memory.look(weight_bytes(permille / 10), 0, 0).unwrap();
             (memory.need().map(|lack| lack.degree), memory.is_spent())
         };
         let mut steps: Vec<_> = (10 * from..=1000).map(step).collect();
@@ -576,6 +625,11 @@ mod tests {
         write("memory/c/memory.limit_in_bytes", "400\n");
         let groups = "5:cpu,cpuacct:/x\n4:memory:/c/of-the-host\n0::/\n";
         assert_eq!(limit(groups), Some(400));
+        write(
+            "memory/memory.stat",
+            "rss 1\nhierarchical_memory_limit 300\nhierarchical_memsw_limit 2\n",
+        );
+        assert_eq!(limit(groups), Some(300), "a hidden group has the limit");
     }
 
     #[test]

@@ -13,18 +13,20 @@ use std::{
     collections::BTreeSet,
     io::{self, Write},
     path::Path,
-    sync::Arc,
-    task::{Context, Poll},
+    sync::{Arc, Mutex, MutexGuard, Weak},
+    task::{Context, Poll, ready},
+    time::Duration,
 };
 
 use bytes::Bytes;
 use tokio::{
     runtime::Handle,
     sync::{OwnedSemaphorePermit, Semaphore, mpsc},
+    time::sleep,
 };
 
 use super::{
-    LastBackup, PayloadStore, Statistics,
+    HeldMemory, LastBackup, PayloadStore, Statistics,
     snapshot::{self, BackupContents, PayloadSource, Scanner},
 };
 use crate::{
@@ -45,6 +47,10 @@ const PIECES_MAX: usize = 4;
 /// How long a client should wait while another backup runs, ms.
 const RETRY_AFTER_MS: u64 = 5_000;
 
+/// A backup is paused if its client takes no piece for this long.
+const PAUSED_AFTER: Duration = Duration::from_secs(2);
+const ABORTED: &str = "its client paused while this server was short of memory";
+
 /// What a backup does about a payload that has no good copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DamagedPayloads {
@@ -58,13 +64,25 @@ pub enum DamagedPayloads {
 #[derive(Debug)]
 pub struct Backup {
     rev: Rev,
-    pieces: mpsc::Receiver<io::Result<Bytes>>,
+    pieces: Arc<Mutex<PieceQueue>>,
+}
+
+/// The pieces that wait for the client.
+#[derive(Debug)]
+struct PieceQueue {
+    receiver: mpsc::Receiver<io::Result<Bytes>>,
+    taken_count: u64,
+    is_aborted: bool,
+}
+
+fn lock(pieces: &Mutex<PieceQueue>) -> MutexGuard<'_, PieceQueue> {
+    pieces.lock().expect("nothing panics while the pieces are locked")
 }
 
 impl Backup {
     /// Starts to write the copy on a thread of its own. There, `repair` is asked for the payloads that are damaged.
     pub(crate) fn of(
-        (image, statistics): (StateImage, Statistics),
+        (image, statistics, memory): (StateImage, Statistics, HeldMemory),
         payloads: Arc<PayloadStore>,
         repair: impl Fn(&StoredPayload) -> Option<Bytes> + Send + 'static,
         damaged: DamagedPayloads,
@@ -83,14 +101,16 @@ impl Backup {
                 }
                 Err(error) => writer.fail(error),
             }
-            drop((slot, stream));
+            drop((image, memory, slot, stream));
         });
         backup
     }
 
     /// Creates a backup, and the writer that provides its pieces.
     pub(super) fn channel(rev: Rev) -> (Self, BackupWriter) {
-        let (sender, pieces) = mpsc::channel(PIECES_MAX);
+        let (sender, receiver) = mpsc::channel(PIECES_MAX);
+        let pieces =
+            Arc::new(Mutex::new(PieceQueue { receiver, taken_count: 0, is_aborted: false }));
         let checksum = crc32fast::Hasher::new();
         (Self { rev, pieces }, BackupWriter { pieces: sender, length: 0, checksum })
     }
@@ -103,7 +123,44 @@ impl Backup {
     /// The next piece; `None` at the end. An error is the last item, and means that the pieces so far aren't a
     /// valid backup.
     pub fn poll_piece(&mut self, context: &mut Context<'_>) -> Poll<Option<io::Result<Bytes>>> {
-        self.pieces.poll_recv(context)
+        let mut pieces = lock(&self.pieces);
+        let piece = ready!(pieces.receiver.poll_recv(context));
+        pieces.taken_count += 1;
+        if piece.is_none() && std::mem::take(&mut pieces.is_aborted) {
+            return Poll::Ready(Some(Err(io::Error::new(io::ErrorKind::OutOfMemory, ABORTED))));
+        }
+        Poll::Ready(piece)
+    }
+
+    /// Returns a task that aborts this backup if it is paused while `needs_memory` is true. That frees its copy of the state
+    /// without any help from the client. The task ends with the backup.
+    pub(crate) fn abort_if_paused<F: Fn() -> bool>(
+        &self,
+        needs_memory: F,
+    ) -> impl Future<Output = ()> + use<F> {
+        watch_pauses(Arc::downgrade(&self.pieces), needs_memory)
+    }
+}
+
+async fn watch_pauses(pieces: Weak<Mutex<PieceQueue>>, needs_memory: impl Fn() -> bool) {
+    let mut taken_before = 0;
+    loop {
+        sleep(PAUSED_AFTER).await;
+        let is_needed = needs_memory();
+        let Some(pieces) = pieces.upgrade() else { return };
+        let mut pieces = lock(&pieces);
+        if pieces.receiver.is_closed() {
+            return;
+        }
+
+        let is_paused = pieces.taken_count == taken_before && pieces.receiver.len() == PIECES_MAX;
+        if is_paused && is_needed {
+            tracing::warn!("aborting a backup: {ABORTED}");
+            pieces.is_aborted = true;
+            pieces.receiver.close();
+            return;
+        }
+        taken_before = pieces.taken_count;
     }
 }
 
@@ -299,13 +356,14 @@ mod tests {
 
     /// A backup in which every long payload is damaged.
     fn backup_of(state: &State, damaged: DamagedPayloads) -> io::Result<Vec<u8>> {
-        let (mut backup, writer) = Backup::channel(state.rev());
+        let (backup, writer) = Backup::channel(state.rev());
         let image = state.freeze();
         std::thread::spawn(move || {
             writer.write_queue(&image, &Statistics::default(), damaged, |_| Ok(None));
         });
         let mut bytes = Vec::new();
-        while let Some(piece) = backup.pieces.blocking_recv() {
+        let mut pieces = lock(&backup.pieces);
+        while let Some(piece) = pieces.receiver.blocking_recv() {
             bytes.extend(piece?);
         }
         Ok(bytes)
@@ -365,6 +423,46 @@ mod tests {
         let (backup, mut writer) = Backup::channel(Rev(0));
         drop(backup);
         assert_eq!(writer.write_all(MAGIC).unwrap_err().kind(), io::ErrorKind::BrokenPipe);
+    }
+
+    /// A backup whose writer must wait for the client.
+    fn backup_with_full_queue() -> (Backup, BackupWriter) {
+        let (backup, writer) = Backup::channel(Rev(0));
+        for _ in 0..PIECES_MAX {
+            writer.pieces.try_send(Ok(Bytes::new())).unwrap();
+        }
+        (backup, writer)
+    }
+
+    async fn next_piece(backup: &mut Backup) -> Option<io::Result<Bytes>> {
+        std::future::poll_fn(|context| backup.poll_piece(context)).await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_paused_backup_stops_its_writer_and_ends_with_an_error_when_memory_is_needed() {
+        let (mut backup, writer) = backup_with_full_queue();
+        let not_needed = tokio::time::timeout(10 * PAUSED_AFTER, backup.abort_if_paused(|| false));
+        assert!(not_needed.await.is_err() && !writer.pieces.is_closed());
+
+        tokio::time::timeout(10 * PAUSED_AFTER, backup.abort_if_paused(|| true)).await.unwrap();
+        assert!(writer.pieces.is_closed());
+        drop(writer);
+        for _ in 0..PIECES_MAX {
+            next_piece(&mut backup).await.unwrap().unwrap();
+        }
+        let error = next_piece(&mut backup).await.unwrap().unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::OutOfMemory);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_backup_that_is_being_read_continues_when_memory_is_needed() {
+        let (mut backup, writer) = backup_with_full_queue();
+        tokio::spawn(backup.abort_if_paused(|| true));
+        for _ in 0..20 {
+            sleep(PAUSED_AFTER / 3).await;
+            next_piece(&mut backup).await.unwrap().unwrap();
+            writer.pieces.try_send(Ok(Bytes::new())).unwrap();
+        }
     }
 
     #[test]

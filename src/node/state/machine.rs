@@ -10,7 +10,7 @@ use bytes::Bytes;
 use raft::{ExternalFileUsage, LogIndex, MachineError, SnapshotExporter, StateMachine};
 
 use super::{
-    DiskFootprint, Observers, Statistics,
+    DiskFootprint, HeldMemory, Observers, Statistics,
     payloads::{CompactedFiles, PayloadStore},
     snapshot::{self, PayloadSource},
 };
@@ -92,6 +92,16 @@ impl Machine {
         self.observers.idle_ms()
     }
 
+    /// Counts a frozen copy of the state. The copy shares the state's memory at first, but keeps every job that leaves the state.
+    pub(crate) fn hold_copy(&self) -> HeldMemory {
+        self.observers.held_memory.hold(self.state.weight())
+    }
+
+    /// The most memory that copies of the state and connections take, bytes.
+    pub(crate) fn held_bytes(&self) -> u64 {
+        self.observers.held_memory.bytes()
+    }
+
     fn footprint(&self) -> DiskFootprint {
         let statistics_bytes = self.observers.statistics_bytes.load(Ordering::Relaxed);
         DiskFootprint {
@@ -131,6 +141,7 @@ pub(crate) struct StateMachineSnapshot {
     observers: Arc<Observers>,
     snapshot_bytes: u64,
     settled: CompactedFiles,
+    _memory: HeldMemory,
 }
 
 impl StateMachine for Machine {
@@ -203,6 +214,7 @@ impl StateMachine for Machine {
             observers: Arc::clone(&self.observers),
             snapshot_bytes: self.footprint().snapshot_bytes,
             settled: CompactedFiles::default(),
+            _memory: self.hold_copy(),
         }
     }
 

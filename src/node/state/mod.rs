@@ -4,6 +4,7 @@
 mod archive;
 mod backup;
 mod failures;
+mod held_memory;
 mod job_counters;
 mod job_ends;
 mod last_backup;
@@ -26,6 +27,7 @@ pub use archive::{
 pub(crate) use backup::Backups;
 pub use backup::{Backup, BackupError, BackupVerifier, DamagedPayloads};
 pub(crate) use failures::QueueAttemptFailureStreak;
+pub(crate) use held_memory::HeldMemory;
 pub use job_counters::{JobEventCounts, JobMetrics};
 pub(crate) use last_backup::LastBackup;
 pub(crate) use lease_losses::{LeaseLossNotifier, LeaseLossWatch, WORKER_GONE};

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use super::{
     Archive, LeaseLossNotifier, PayloadStore, RemovedJob, failures::QueueAttemptFailureStreaks,
-    job_counters::JobCounters, job_ends::JobEndWatchers,
+    held_memory::HeldMemoryTotal, job_counters::JobCounters, job_ends::JobEndWatchers,
 };
 use crate::{
     node::basics::Clock,
@@ -79,6 +79,7 @@ pub(crate) struct Observers {
     lanes_per_claim: AtomicUsize,
     /// The size of the statistics in the last snapshot, bytes. They grow slowly.
     pub(super) statistics_bytes: AtomicU64,
+    pub(crate) held_memory: HeldMemoryTotal,
 }
 
 impl Observers {
@@ -107,6 +108,7 @@ impl Observers {
             footprint: Default::default(),
             lanes_per_claim: AtomicUsize::default(),
             statistics_bytes: AtomicU64::default(),
+            held_memory: HeldMemoryTotal::default(),
         }
     }
 

@@ -37,6 +37,17 @@ fn machine(observers: Arc<Observers>) -> Machine {
     Machine::new(observers, empty_store())
 }
 
+#[test]
+fn a_snapshot_counts_as_held_memory_until_it_is_dropped() {
+    let mut machine = machine(observed(Arc::new(NoArchive)).0);
+    apply(&mut machine, 1, vec![samples::add("a")]);
+    let snapshot = machine.freeze();
+    assert!(machine.held_bytes() > 0);
+    assert_eq!(machine.held_bytes(), machine.state().weight());
+    drop(snapshot);
+    assert_eq!(machine.held_bytes(), 0);
+}
+
 fn encoded(entry: &Entry) -> Bytes {
     let commands: Vec<Bytes> = entry.commands.iter().map(encode_command).collect();
     encode_entry(entry.stamp, commands.iter())
