@@ -1,4 +1,4 @@
-//! Puts a large value of each type into every field of every request in the OpenAPI document, and measures the parser's memory.
+//! Puts a large value of each type into every field of every request in `docs/openapi.json`, and measures the parser's memory.
 
 use std::collections::BTreeSet;
 
