@@ -186,15 +186,9 @@ impl Dispatcher {
             self.server.rate_limits.add_bytes(caller, route, whole_bytes(&response) as u64);
         }
         self.server.http_metrics.answered(&method, route, &response, came_at.elapsed());
-        // HTTP/2 announces the end of a connection in a frame, not in a header.
-        if version < Version::HTTP_2 && (is_last || self.is_closing.load(Ordering::Relaxed)) {
-            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-        }
+        self.announce_close(&mut response, version, is_last);
         if sqs_route.is_some() {
-            response.headers_mut().insert(X_AMZN_REQUEST_ID, id.clone());
-        }
-        if let Some(attempt) = sdk_attempt {
-            attempt.extend_pause(&mut response);
+            stamp_sqs(&mut response, id.clone(), sdk_attempt);
         }
         self.stamp(response.headers_mut(), id);
         TrackedBody::wrap(response, in_flight)
@@ -247,6 +241,13 @@ impl Dispatcher {
         Ok(caller)
     }
 
+    /// Says so if the connection ends after this response. HTTP/2 does that in a frame, not in a header.
+    fn announce_close(&self, response: &mut Response, version: Version, is_last: bool) {
+        if version < Version::HTTP_2 && (is_last || self.is_closing.load(Ordering::Relaxed)) {
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+    }
+
     fn stamp(&self, headers: &mut HeaderMap, request_id: HeaderValue) {
         let handle = &self.server.handle;
         headers.insert(X_REQUEST_ID, request_id);
@@ -264,6 +265,14 @@ impl Dispatcher {
             0 => HeaderValue::from_static(""),
             id => self.cluster.get_or_init(|| text(&format!("{id:016x}"))).clone(),
         })
+    }
+}
+
+/// Adds the headers that SDKs for SQS read.
+fn stamp_sqs(response: &mut Response, request_id: HeaderValue, attempt: Option<SdkAttempt>) {
+    response.headers_mut().insert(X_AMZN_REQUEST_ID, request_id);
+    if let Some(attempt) = attempt {
+        attempt.extend_pause(response);
     }
 }
 
