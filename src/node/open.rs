@@ -55,15 +55,9 @@ impl Node {
         environment: Environment,
         raft_runtime: RaftRuntimeChoice,
     ) -> Result<Handle, OpenError> {
-        let Environment {
-            raft: mut stands_on,
-            datagrams,
-            clock: machine_clock,
-            space,
-            memory,
-            archive,
-        } = environment;
-        let agreed_clock = Arc::new(AgreedClock::new(Arc::clone(&machine_clock)));
+        let Environment { raft: mut stands_on, datagrams, clock, space, memory, archive } =
+            environment;
+        let agreed_clock = Arc::new(AgreedClock::new(clock));
         let clock: Arc<dyn Clock> = agreed_clock.clone();
         let founders = founders(&options.raft.bootstrap);
         if options.raft.bootstrap != BootstrapMode::Alone
@@ -110,7 +104,7 @@ impl Node {
             None => None,
             Some(gossip) => {
                 // Workers gossip too, and have only their machines' clocks.
-                let (seed, clock) = (rng.next_u64(), machine_clock);
+                let (seed, clock) = (rng.next_u64(), agreed_clock.machine());
                 let stands_on = MemberEnvironment { datagrams, clock, seed, runtime: raft_runtime };
                 Some(open_gossip(gossip, stands_on, &replica).await?)
             }

@@ -98,7 +98,7 @@ async fn respond(node: &Node, from: PeerId, request: Request, remaining: Duratio
         Request::Dns => Response::Dns(node.health.dns().own()),
         Request::Contact => Response::Contact(QuorumContact::of(node)),
         Request::WallClock => {
-            Response::WallClock { wall_ms: node.shared.agreed_clock.machine_wall_ms() }
+            Response::WallClock { wall_ms: node.shared.agreed_clock.machine().wall_ms() }
         }
         Request::RetiredHealth | Request::RetiredHearingOf | Request::RetiredCallers => {
             Response::Declined

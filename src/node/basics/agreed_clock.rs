@@ -57,9 +57,9 @@ impl AgreedClock {
         Reading { wall_ms: self.machine.wall_ms(), monotonic_ms: self.machine.monotonic_ms() }
     }
 
-    /// The machine's uncorrected wall clock, ms since the Unix epoch.
-    pub(crate) fn machine_wall_ms(&self) -> u64 {
-        self.machine.wall_ms()
+    /// The machine's uncorrected clocks.
+    pub(crate) fn machine(&self) -> Arc<dyn Clock> {
+        Arc::clone(&self.machine)
     }
 
     /// Whether the present is known not to be early.
@@ -103,11 +103,6 @@ impl AgreedClock {
         if *basis != Basis::Alone {
             basis.raise_to(Reading { wall_ms, monotonic_ms: self.machine.monotonic_ms() });
         }
-    }
-
-    /// Returns to the machine's clock, for a node that isn't a voter and so compares no clocks.
-    pub(crate) fn forget(&self) {
-        *self.basis() = Basis::Unknown;
     }
 
     fn basis(&self) -> MutexGuard<'_, Basis> {

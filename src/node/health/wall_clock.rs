@@ -144,7 +144,6 @@ impl ClockSkewMonitor {
         let own = self.clock.read_machine();
         let Some(others) = self.others(own).await else {
             let skew = ClockSkew { ahead_ms: None, ..before };
-            self.clock.forget();
             self.health.judge_clock(skew, AGREE_MS);
             return skew;
         };
