@@ -2,6 +2,8 @@
 //! environment, and the passwords in URLs.
 
 mod environment;
+mod json;
+mod spelling;
 mod url;
 
 use std::{
@@ -11,7 +13,7 @@ use std::{
 };
 
 use self::url::UrlMasker;
-use crate::wire::{AccessToken, percent_encoded};
+use crate::wire::AccessToken;
 
 /// The text in place of a secret.
 const MASK: &[u8] = b"***";
@@ -34,19 +36,16 @@ impl Secrets {
         texts.extend(token.as_ref().map(|token| token.secret().to_owned()));
         let mut known = KnownSecrets::default();
         for text in texts {
-            known.insert(text);
+            known.insert(&text);
         }
         Self { known: Arc::new(Mutex::new(known)), token }
     }
 
-    /// Adds these texts to the secrets, also as they are escaped in URLs, in JSON and by `set -x`.
+    /// Adds these texts to the secrets.
     pub fn add(&self, texts: Vec<String>) {
         let mut known = self.current();
         for text in texts {
-            for form in escaped_forms(&text) {
-                known.insert(form);
-            }
-            known.insert(text);
+            known.insert(&text);
         }
     }
 
@@ -107,25 +106,9 @@ impl fmt::Debug for Secrets {
     }
 }
 
-fn escaped_forms(text: &str) -> [String; 7] {
-    let escaped =
-        text.replace('\\', r"\\").replace('\n', r"\n").replace('\r', r"\r").replace('\t', r"\t");
-    let json = escaped.replace('"', "\\\"");
-    [
-        percent_encoded(text),
-        text.replace('/', r"\/"),
-        json.replace('/', r"\/"),
-        json,
-        // Shells quote in these three ways. The last is also Python's.
-        text.replace('\'', r"'\''"),
-        text.replace('\'', "'\"'\"'"),
-        escaped.replace('\'', r"\'"),
-    ]
-}
-
 /// The texts to mask.
 struct KnownSecrets {
-    /// Indexed by their first byte, so that a byte of output is compared with few of them.
+    /// Indexed by the first byte of each spelling, so that a byte of output is compared with few of them.
     by_first_byte: Vec<Vec<String>>,
     /// The secrets that came from the token's file, oldest first.
     replacements: VecDeque<String>,
@@ -138,28 +121,29 @@ impl Default for KnownSecrets {
 }
 
 impl KnownSecrets {
-    fn bucket(&mut self, text: &str) -> &mut Vec<String> {
-        &mut self.by_first_byte[usize::from(text.bytes().next().unwrap_or(0))]
-    }
-
-    fn insert(&mut self, text: String) {
-        let bucket = self.bucket(&text);
-        if !text.is_empty() && !bucket.contains(&text) {
-            bucket.push(text);
+    fn insert(&mut self, text: &str) {
+        for byte in spelling::first_bytes(text) {
+            let bucket = &mut self.by_first_byte[usize::from(byte)];
+            if !bucket.iter().any(|known| known == text) {
+                bucket.push(text.to_owned());
+            }
         }
     }
 
     fn insert_replacement(&mut self, secret: &str) {
-        if self.bucket(secret).iter().any(|known| known == secret) {
+        let first_byte = usize::from(secret.bytes().next().unwrap_or(0));
+        if self.by_first_byte[first_byte].iter().any(|known| known == secret) {
             return;
         }
         if self.replacements.len() >= REPLACEMENTS_MAX
             && let Some(oldest) = self.replacements.pop_front()
         {
-            self.bucket(&oldest).retain(|known| *known != oldest);
+            for bucket in &mut self.by_first_byte {
+                bucket.retain(|known| *known != oldest);
+            }
         }
         self.replacements.push_back(secret.to_owned());
-        self.insert(secret.to_owned());
+        self.insert(secret);
     }
 
     fn occur_in(&self, text: &str) -> bool {
@@ -176,12 +160,12 @@ impl KnownSecrets {
             text = &text[at..];
 
             let mut longest = 0;
-            for secret in candidates(text[0]).iter().map(String::as_bytes) {
-                if text.starts_with(secret) {
-                    longest = longest.max(secret.len());
-                } else if !is_end && secret.starts_with(text) {
+            for secret in candidates(text[0]) {
+                let found = spelling::beginning(text, secret);
+                if found.may_continue && !is_end {
                     return (shown, text);
                 }
+                longest = longest.max(found.secret_bytes);
             }
             shown.extend_from_slice(if longest > 0 { MASK } else { &text[..1] });
             text = &text[longest.max(1)..];
@@ -358,6 +342,25 @@ mod tests {
     }
 
     #[test]
+    fn each_character_of_a_secret_may_be_escaped_in_its_own_way() {
+        let secrets = of_environment(&[("A_SECRET", "hunter2$e c/t"), ("B_SECRET", "äpfel😀\\")]);
+        for printed in [
+            r"hunter2\$e c/t",
+            r"hunter2\$e\ c/t",
+            "hunter2%24e+c%2Ft",
+            "hunter2%24e%20c/t",
+            r"\u00e4pfel\ud83d\ude00\\",
+            r"\xc3\xa4pfel\xf0\x9f\x98\x80\\",
+            r"\303\244pfel\360\237\230\200\\",
+            "%c3%a4pfel😀\\",
+        ] {
+            assert_masked(&secrets, &format!("<{printed}> {printed}"), "<***> ***");
+        }
+        let plain = r"hunter2\$e 50% \u00e4pfel \";
+        assert_masked(&secrets, plain, plain);
+    }
+
+    #[test]
     fn a_key_is_masked_as_a_whole_and_line_by_line() {
         let key = "-----BEGIN KEY-----\nfirst+line\nsecond+line\n-----END KEY-----\n";
         let secrets = of_environment(&[("SIGNING_KEY", key)]);
@@ -370,7 +373,7 @@ mod tests {
     #[test]
     fn new_tokens_displace_no_other_secret() {
         let mut known = KnownSecrets::default();
-        known.insert("password".to_owned());
+        known.insert("password");
         for number in 0..=REPLACEMENTS_MAX {
             known.insert_replacement(&format!("token-{number}."));
         }

@@ -253,3 +253,26 @@ fn root_restores_for_the_owner_and_a_start_names_another() {
         assert!(said.contains("chown -R") && !said.contains("--data-dir"), "{said}");
     }
 }
+
+#[test]
+#[ignore = "slow"]
+fn what_a_script_reports_about_its_job_is_stored_without_secrets() {
+    let mut user = User::new();
+    let server = Server::start(&user, &user.path("data"));
+    user.set("QUEUE_ADDR", &server.address);
+    user.set("API_KEY", "made-up-key");
+    user.queue(&["add", "--id", "a"]).with_code(0);
+    for (command, flag, text, stored) in [
+        ("heartbeat", "--progress", r#"{"at":"sent made-up-key"}"#, "sent ***"),
+        ("release", "--reason", "busy made-up-key", "busy ***"),
+        ("fail", "--error", "wrong made-up-key", "wrong ***"),
+    ] {
+        let job = user.queue(&["claim"]).with_code(0);
+        user.queue(&[command, &job, flag, text]).with_code(0);
+        let shown = user.queue(&["get", "a", "-o", "json"]).with_code(0);
+        assert!(shown.contains(stored) && !shown.contains("made-up-key"), "{shown}");
+        if command == "heartbeat" {
+            user.queue(&["release", &job]).with_code(0);
+        }
+    }
+}

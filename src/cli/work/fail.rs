@@ -47,7 +47,7 @@ impl FailArgs {
         let request = FailRequest {
             work_id: job.work_id,
             token: job.token,
-            error: self.error,
+            error: self.error.map(|error| settle::secrets(session).masked(&error)),
             retry: self.no_retry.then_some(false),
             retry_in_ms: self.retry_in.map(input::milliseconds),
             min_backoff_ms: None,

@@ -40,11 +40,12 @@ impl HeartbeatArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         let job = self.holding.job()?;
         let read = |given: String| input::json("--progress", &given, RESULT_BYTES_MAX);
+        let progress = self.progress.map(read).transpose()?;
         let beat = HeartbeatItem {
             work_id: job.work_id,
             token: job.token,
             lease_ms: self.lease.map(input::milliseconds),
-            progress: self.progress.map(read).transpose()?,
+            progress: progress.map(|json| settle::secrets(session).masked_json(&json)),
         };
         let beats = HeartbeatRequest { node_id: None, items: vec![beat], wait_ms: None };
         let response = session.client.heartbeat(&beats).await?;

@@ -47,7 +47,7 @@ impl ReleaseArgs {
         let request = ReleaseRequest {
             work_id: job.work_id,
             token: job.token,
-            reason: self.reason,
+            reason: self.reason.map(|reason| settle::secrets(session).masked(&reason)),
             unstarted: self.unstarted,
             delay_ms: self.delay.map(input::milliseconds),
             pause_share_ms: self.pause_share.map(input::milliseconds),

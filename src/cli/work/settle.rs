@@ -5,8 +5,10 @@ use std::time::Duration;
 use clap::Args;
 
 use crate::{
-    cli::{base::Failure, input},
+    cli::{base::Failure, input, session::Session},
+    config::ProcessEnvironment,
     queue::{JobId, SHARE_PAUSE_MS_MAX, Token},
+    worker::Secrets,
 };
 
 const NO_JOB: &str = "no job was given: pass the ID and TOKEN that `queue claim` printed. It prints nothing, and exits with 8, \
@@ -78,6 +80,11 @@ impl ClaimedJobArgs {
 
 fn token(text: &str) -> Result<Token, std::num::ParseIntError> {
     text.parse().map(Token)
+}
+
+/// The secrets to mask in an error, a reason or progress, which others can read.
+pub(super) fn secrets(session: &Session) -> Secrets {
+    session.secrets(&ProcessEnvironment::of_this_process())
 }
 
 /// Reads the value of `--pause-share`.

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use super::json::scalar_bytes;
 use crate::wire::percent_decoded;
 
 /// A shorter value would often match ordinary output, bytes.
@@ -27,7 +28,7 @@ const SECRET_SUFFIXES: &[&str] = &[
     "TOKEN",
 ];
 /// These mark a secret only as whole words, unlike in `BYPASS` or `MONKEY`.
-const SECRET_WORDS: &[&str] = &["CREDS", "KEY", "KEYS", "PASS", "PW", "PWD"];
+const SECRET_WORDS: &[&str] = &["CREDS", "DSN", "KEY", "KEYS", "PASS", "PAT", "PW", "PWD"];
 /// After these words, `KEY` is no secret.
 const PLAIN_KEYS: &[&str] =
     &["CACHE", "IDEMPOTENCY", "OBJECT", "PARTITION", "PUBLIC", "ROUTING", "SORT"];
@@ -40,13 +41,14 @@ const PLAIN_NAMES: &[&str] = &["PWD", "QUEUE_TOKEN"];
 /// The texts to mask because of this variable.
 pub(super) fn secrets_of(name: &str, value: &str) -> Vec<String> {
     let mut secrets = Vec::new();
-    for password in url_passwords(value).chain(password_parameters(value)) {
-        secrets.push(password.to_owned());
-        secrets.extend(percent_decoded(password));
+    let passwords = url_passwords(value).chain(dsn_password(value)).map(str::to_owned);
+    for password in passwords.chain(secret_fields(value)) {
+        secrets.extend(percent_decoded(&password));
+        secrets.push(password);
     }
 
     let value = value.trim();
-    if is_secret_name(name) && !is_existing_path(value) {
+    if is_secret_variable(name) && !is_existing_path(value) {
         secrets.push(value.to_owned());
         secrets.extend(parts(value).map(str::to_owned));
     }
@@ -55,12 +57,27 @@ pub(super) fn secrets_of(name: &str, value: &str) -> Vec<String> {
     secrets
 }
 
+fn is_secret_variable(name: &str) -> bool {
+    !PLAIN_NAMES.contains(&name.to_ascii_uppercase().as_str()) && is_secret_name(name)
+}
+
+/// A name's words may also begin with capitals, as in `AccountKey`.
 fn is_secret_name(name: &str) -> bool {
+    let mut separated = String::new();
+    for sign in name.chars() {
+        if sign.is_ascii_uppercase() && separated.ends_with(|it: char| it.is_ascii_lowercase()) {
+            separated.push('_');
+        }
+        separated.push(sign);
+    }
+    has_secret_words(name) || has_secret_words(&separated)
+}
+
+fn has_secret_words(name: &str) -> bool {
     let name = name.to_ascii_uppercase();
     let words: Vec<&str> =
         name.split(|sign: char| !sign.is_ascii_alphabetic()).filter(|it| !it.is_empty()).collect();
     match words[..] {
-        _ if PLAIN_NAMES.contains(&name.as_str()) => false,
         // A limit, such as `MAX_OUTPUT_TOKENS`.
         [.., "TOKENS"] if words.contains(&"MAX") => false,
         [.., "SECRET", "ID"] | [.., "AUTH"] => true,
@@ -106,13 +123,52 @@ fn url_passwords(value: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// The passwords in a URL's query, or in a connection string such as `host=db password=…`.
-fn password_parameters(value: &str) -> impl Iterator<Item = &str> {
-    value.split(['?', '&', ';', ' ']).filter_map(|parameter| {
-        let (name, password) = parameter.split_once('=')?;
-        let is_password = name.to_ascii_lowercase().ends_with("password");
-        is_password.then(|| password.trim_matches(['\'', '"']))
-    })
+/// The password of an address without a scheme: `app:…@tcp(db:3306)/shop` or `app:…@proxy:3128`.
+fn dsn_password(value: &str) -> Option<&str> {
+    let (user, rest) = value.split_once(':')?;
+    let (password, host) = rest.rsplit_once('@')?;
+    let has_port = host.split_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+    let is_user = user.starts_with(char::is_alphanumeric) && user.chars().all(is_in_name);
+    let is_address = is_user && (has_port || host.contains('/')) && !password.contains("//");
+    is_address.then_some(password)
+}
+
+fn is_in_name(sign: char) -> bool {
+    sign.is_ascii_alphanumeric() || matches!(sign, '_' | '-' | '.')
+}
+
+/// The values of the fields whose names say that they are secret: `name=…` in a query or a connection string, and `"name": "…"`.
+fn secret_fields(value: &str) -> Vec<String> {
+    let mut secrets = Vec::new();
+    for (at, separator) in value.match_indices(['=', ':']) {
+        let before = value[..at].trim_end().trim_end_matches(['"', '\'']);
+        let name = before.rsplit(|sign| !is_in_name(sign)).next().unwrap_or_default();
+        let rest = value[at + 1..].trim_start();
+        let is_field = separator == "=" || rest.starts_with(['"', '\'']);
+        if is_field && is_secret_name(name) {
+            secrets.extend(field_values(rest));
+        }
+    }
+    secrets.retain(|secret| !is_existing_path(secret));
+    secrets
+}
+
+/// The value with which `text` begins. Without quotes, formats disagree about its end, so this returns each reading.
+fn field_values(text: &str) -> Vec<String> {
+    let until = |text: &str, ends: &[char]| text.split(ends).next().unwrap_or_default().to_owned();
+    match text.split_at_checked(1) {
+        Some(("\"", rest)) => {
+            let decoded = serde_json::from_str(&text[..scalar_bytes(text)]);
+            vec![decoded.unwrap_or_else(|_| until(rest, &['"']))]
+        }
+        Some(("'", rest)) => vec![until(rest, &['\''])],
+        Some(("{", rest)) => vec![until(rest, &['}'])],
+        _ => vec![
+            until(text, &[';', '\n']),
+            until(text, &[';', '\n', '&', ' ']),
+            until(text, &[';', '\n', '&', ' ', ',', '"', '\'']),
+        ],
+    }
 }
 
 #[cfg(test)]
@@ -122,14 +178,15 @@ mod tests {
     #[test]
     fn a_name_says_whether_its_value_is_secret() {
         let secret = "PGPASSWORD API_KEY SECRET_KEY_BASE AWS_SECRET_ACCESS_KEY GITHUB_TOKEN MYSQL_PWD DB_PASS SSHPASS \
-            Stripe__ApiKey npm_config__authToken API_KEY_2 API_TOKENS VAULT_SECRET_ID REDISCLI_AUTH GCP_CREDENTIALS";
+            Stripe__ApiKey npm_config__authToken API_KEY_2 API_TOKENS VAULT_SECRET_ID REDISCLI_AUTH GCP_CREDENTIALS \
+            SENTRY_DSN GITHUB_PAT";
         for name in secret.split(' ') {
-            assert!(is_secret_name(name), "{name}");
+            assert!(is_secret_variable(name), "{name}");
         }
         let plain = "PWD OLDPWD PATH TOKENIZERS_PARALLELISM DB_PASSWORD_FILE QUEUE_TOKEN SSH_AUTH_SOCK AWS_ACCESS_KEY_ID \
             TOKEN_URL JWT_PUBLIC_KEY MAX_OUTPUT_TOKENS KEYBOARD PROXY_BYPASS GIT_ASKPASS GIT_AUTHOR_NAME _";
         for name in plain.split(' ') {
-            assert!(!is_secret_name(name), "{name}");
+            assert!(!is_secret_variable(name), "{name}");
         }
     }
 
@@ -148,9 +205,27 @@ mod tests {
             "redis://a:1,redis://:made%2fup@b:2",
             "jdbc:postgresql://db/shop?password=made%2Fup&ssl=true",
             "Server=db;Password=made/up;",
+            "app:made/up@tcp(db:3306)/shop",
+            "app:made%2Fup@proxy:3128",
+            "Server=db;Pwd=made/up;Uid=app",
+            "Server=db;PWD={made/up}",
+            "host=db password='made/up' user=app",
+            "cache:6380,password=made/up,ssl=true",
+            "AccountName=shop;AccountKey=made/up",
+            "https://example.com/?api_key=made%2Fup&page=1",
+            r#"{"user":"app","password":"made\/up"}"#,
         ] {
             assert!(secrets_of("DB", value).iter().any(|secret| secret == "made/up"), "{value}");
         }
-        assert!(secrets_of("DB", "https://example.com/a:longer@c ssh://git@host:22").is_empty());
+        for value in [
+            "https://example.com/a:longer@c ssh://git@host:22",
+            "mailto:somebody@example.com",
+            "nginx:1.25.3@sha256:0a1b2c",
+            "/usr/bin:/opt/node@20/bin",
+            "AccountName=the-shop;PartitionKey=customer;PWD=/bin/sh",
+            r#"{"token_uri": "https://example.com/a", "email": "somebody@example.com"}"#,
+        ] {
+            assert!(secrets_of("DB", value).is_empty(), "{value}");
+        }
     }
 }
