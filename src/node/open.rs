@@ -60,11 +60,7 @@ impl Node {
         let agreed_clock = Arc::new(AgreedClock::new(clock));
         let clock: Arc<dyn Clock> = agreed_clock.clone();
         let founders = founders(&options.raft.bootstrap);
-        if options.raft.bootstrap != BootstrapMode::Alone
-            && leave_unused_cluster(&options.raft, &stands_on.disk)?
-        {
-            tracing::info!("this server's own cluster was never used: it is free to join others");
-        }
+        free_unused_server(&options.raft, &stands_on.disk)?;
         let (directory, reserve_bytes) = (&options.raft.data_dir, options.disk_reserve_bytes);
         let files = (stands_on.disk, space);
         let logs = Arc::new(LogStore::new(directory.join("logs"), options.logs_max_bytes));
@@ -245,6 +241,17 @@ fn start(node: &Node, folder: Arc<PayloadFolder>) {
     };
     life.spawn_until_stopped(leader.run());
     life.spawn(Arc::clone(routing).follow(Arc::clone(leader_changes)));
+}
+
+/// Lets a server that is to join a cluster leave its own, if that was never used.
+fn free_unused_server(
+    options: &raft::Options,
+    disk: &Arc<dyn raft::Disk>,
+) -> Result<(), OpenError> {
+    if options.bootstrap != BootstrapMode::Alone && leave_unused_cluster(options, disk)? {
+        tracing::info!("this server's own cluster was never used: it is free to join others");
+    }
+    Ok(())
 }
 
 /// Starts gossip for a replica. If that fails, stops the replica.

@@ -755,7 +755,7 @@ fn a_job_that_would_expire_before_it_is_due_is_rejected() {
     let add = |delay| site.user.queue(&["add", "--delay", delay, "--expires-in", "2h"]);
 
     assert!(add("3h").stderr(2).contains("it would never run"));
-    add("1h").stderr(0);
+    add("1h").with_code(0);
 }
 
 // Situation: a script has one program under `timeout`, and another whose parent has ended and which ignores SIGTERM.
