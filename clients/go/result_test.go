@@ -26,6 +26,7 @@ func (u unencodable) MarshalJSON() ([]byte, error) {
 var omittedResults = map[string]any{
 	"300002 bytes":        strings.Repeat("x", 300_000),
 	"NaN":                 math.NaN(),
+	"valid UTF-8":         []string{"a\xffb"},
 	"a chan int":          map[string]any{"done": make(chan int)},
 	"MarshalText failed":  unencodable{},
 	"panicked":            unencodable{panics: true},
