@@ -171,6 +171,34 @@ def test_a_killed_workers_job_goes_on_at_once(start, client):
     assert job.wait(20).attempt == 2
 
 
+def start_with_many_jobs(start, client, queue):
+    """Return a worker that runs too many jobs to report them one by one, and those jobs."""
+    process = start("time.sleep(60)", queue, ", concurrency=70")
+    jobs = [client.add(queue=queue, lease=600) for _ in range(70)]
+    until(lambda: all(client.get(job.id).progress for job in jobs))
+    return process, jobs
+
+
+def lost_attempts(client, jobs):
+    until(lambda: all(client.get(job.id).state == "pending" for job in jobs))
+    assert {client.get(job.id).attempt for job in jobs} == {1}
+    return [client.get(job.id).raw["attempts"][-1] for job in jobs]
+
+
+def test_the_servers_end_the_many_attempts_of_a_killed_worker(start, client):
+    process, jobs = start_with_many_jobs(start, client, "many")
+    process.kill()
+    assert all("connection of its worker ended" in it["error"] for it in lost_attempts(client, jobs))
+
+
+def test_many_attempts_are_reported_if_the_servers_dont_end_them(start, client):
+    workers = [start_with_many_jobs(start, client, f"together-{number}") for number in range(3)]
+    for process, _ in workers:
+        process.kill()
+    for _, jobs in workers:
+        assert {it["end"] for it in lost_attempts(client, jobs)} == {"failed"}
+
+
 def test_a_function_that_ends_the_process_ends_its_attempt(start, client):
     start("os._exit(3)", "exits")
     assert "process ended" in client.add(queue="exits", max_attempts=1, lease=30).wait(20).error

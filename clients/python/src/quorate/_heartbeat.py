@@ -72,6 +72,10 @@ _CLAIM_LIFETIME = 60.0
 _GRACE, _FREE_SLOT_TIMEOUT = 1.0, 3.0
 #: How many jobs are requeued at a time: the servers write what comes together in one step.
 _REQUEST_THREADS_MAX = 16
+#: With more running jobs than this, the servers notice a worker's death sooner than its attempts are reported one by one.
+_REPORTS_MAX = 64
+#: How long the servers get to notice it, s.
+_DETECTION_TIMEOUT = 1.5
 #: How long a job's end is sent again while no server responds, and how long after the last response once the worker is gone, s.
 _RETRY_TIMEOUT, _SHUTDOWN_TIMEOUT = 30.0, 5.0
 #: How long a message may take before the worker is killed without it: nobody may read stderr, s.
@@ -261,7 +265,7 @@ class Heartbeater:
             self._end(lease.job, lease.token, {"reason": _GONE})
         self._take_over_claims(0, _NEVER, _GONE)
         has_saves = False
-        # A job that may have ended the process goes last, or the next worker could get it while others still count as held.
+        interrupted = []
         for lease in sorted(held, key=self._is_running):
             if self._is_waiting(lease):
                 self._end(lease.job, lease.token, {"reason": _GONE, "unstarted": True})
@@ -270,15 +274,38 @@ class Heartbeater:
             elif lease.saves:
                 has_saves = True
             else:
-                self._end(lease.job, lease.token, {"error": _KILLED if self._has_killed else _DIED, "interrupted": True})
+                interrupted.append(lease)
+
+        if len(interrupted) > _REPORTS_MAX:
+            self._hang_up()
+            time.sleep(_DETECTION_TIMEOUT)
+            self._gives_up_at = monotonic() + _SHUTDOWN_TIMEOUT
+            # The servers end no leases if many workers disappear together.
+            interrupted, has_saves = self._still_held(interrupted), False
+        # A job that may have ended the process goes last, or the next worker could get it while others still count as held.
+        for lease in interrupted:
+            self._end(lease.job, lease.token, {"error": _KILLED if self._has_killed else _DIED, "interrupted": True})
         self._requests.wait()
         if has_saves:
-            # A reported failure always counts, but a lost attempt that has advanced doesn't. The servers end the remaining
-            # leases when the end of this process cuts a waiting heartbeat.
-            with self._changed:
-                self._expects_jobs = True
-                self._changed.notify_all()
-            _wait_until(lambda: self._long_polls.sent_at + _LAST_HEARTBEAT_DELAY < monotonic())
+            # A reported failure always counts, but a lost attempt that has advanced doesn't.
+            self._hang_up()
+
+    def _hang_up(self) -> None:
+        """Cut a waiting heartbeat. The servers then end all remaining leases in one step, unless another request follows."""
+        self._requests.wait()
+        with self._changed:
+            self._expects_jobs = True
+            self._changed.notify_all()
+        _wait_until(lambda: self._long_polls.sent_at + _LAST_HEARTBEAT_DELAY < monotonic())
+        self._long_polls.hang_up()
+
+    def _still_held(self, leases: list[_Lease]) -> list[_Lease]:
+        lost: set[int] = set()
+        for at in range(0, len(leases), _ITEMS_MAX):
+            items = [{"work_id": it.job, "token": it.token} for it in leases[at : at + _ITEMS_MAX]]
+            response = self._call_with_retries("/work/heartbeat", {"items": items}, self._beats)
+            lost.update(it["token"] for it in response.get("items", ()) if it["status"] == "lost")
+        return [it for it in leases if it.token not in lost]
 
     def _end(self, job: str, token: int, end: Message) -> None:
         """Have a job requeued: as a failed attempt if `end` has an `error`, else by a release."""

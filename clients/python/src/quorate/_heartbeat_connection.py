@@ -47,6 +47,14 @@ class HeartbeatConnection:
         self._resolver = Resolver(access.servers)
         #: When the request was sent whose response is awaited; infinite without one.
         self.sent_at = float("inf")
+        self._has_hung_up = False
+
+    def hang_up(self) -> None:
+        """Cut the call that another thread waits for, and make no more."""
+        self._has_hung_up = True
+        if (connection := self._connection) and (sock := connection.sock):
+            with suppress(OSError):
+                sock.shutdown(socket.SHUT_RDWR)
 
     def call(self, path: str, body: Body = None, waits: float = 0) -> tuple[int, dict[str, Any]] | None:
         """Ask each server once, again if the token was replaced, and return a status with its response; `None` for none."""
@@ -93,6 +101,8 @@ class HeartbeatConnection:
             self.sent_at = float("inf")
 
     def _connect(self, server: SplitResult) -> http.client.HTTPConnection:
+        if self._has_hung_up:
+            raise ConnectionError("the worker is gone")
         if not (server.scheme == "https" or self._token.pin):
             return _open(server, None, "")
         trust = self._access.trust
