@@ -383,6 +383,16 @@ impl Handle {
         self.shared().clock.wall_ms()
     }
 
+    /// How far a client's time is from the present, ms. Until the voters agree, this machine's clock may be the right one.
+    pub(crate) fn distance_from_present_ms(&self, client_ms: u64) -> u64 {
+        let clock = &self.shared().agreed_clock;
+        let distance_ms = client_ms.abs_diff(self.wall_ms());
+        if clock.is_agreed() {
+            return distance_ms;
+        }
+        distance_ms.min(client_ms.abs_diff(clock.machine().wall_ms()))
+    }
+
     /// Waits until this node has compared its wall clock with the voters', for a second at most.
     pub(crate) async fn compare_wall_clock(&self) {
         self.node().health.wait_for_present(Instant::now() + Duration::from_secs(1)).await;

@@ -62,7 +62,7 @@ pub(super) async fn signer(
         )));
     }
     let date = request.headers().get("x-amz-date").and_then(text).unwrap_or_default().to_owned();
-    if time_ms(&date).is_none_or(|ms| ms.abs_diff(server.handle.wall_ms()) > SKEW_MS_MAX) {
+    if time_ms(&date).is_none_or(|ms| server.handle.distance_from_present_ms(ms) > SKEW_MS_MAX) {
         return Err(mismatch(
             "Signature expired: `X-Amz-Date` must be within 15 minutes of the servers' time. Check the client's clock.",
         ));

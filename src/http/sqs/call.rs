@@ -112,7 +112,7 @@ impl SqsCall {
 
     /// Whether the SDK has another attempt for this call, which will have the same identity.
     pub(super) fn can_be_retried(&self) -> bool {
-        self.invocation.is_some() && self.attempt.is_some_and(|attempt| !attempt.is_last())
+        self.invocation.is_some() && self.attempt.is_some_and(|attempt| !attempt.may_be_last())
     }
 
     /// The name in a URL or an ARN, unless the caller can't have such a queue. All other parts are ignored.

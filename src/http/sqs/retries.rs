@@ -32,8 +32,8 @@ impl SdkAttempt {
         Some(Self { number: field("attempt=")?, max: field("max=") })
     }
 
-    pub(super) fn is_last(self) -> bool {
-        self.max.is_some_and(|max| self.number >= max)
+    pub(super) fn may_be_last(self) -> bool {
+        self.max.is_none_or(|max| self.number >= max)
     }
 
     /// Asks for the longest pause if a retry has failed too.

@@ -81,6 +81,11 @@ impl AgreedClock {
             return;
         }
 
+        if *basis == Basis::Alone {
+            // The first other voter can't outvote the time that the cluster has had so far.
+            *basis = Basis::Agreed(own);
+        }
+
         let voters = others.len() + 1;
         let majority = voters / 2 + 1;
         let mut offsets: Vec<i64> = others.iter().flatten().copied().chain([0]).collect();
@@ -99,10 +104,7 @@ impl AgreedClock {
 
     /// Notes that a log entry has this time, so it has come.
     pub(crate) fn note_passed(&self, wall_ms: u64) {
-        let mut basis = self.basis();
-        if *basis != Basis::Alone {
-            basis.raise_to(Reading { wall_ms, monotonic_ms: self.machine.monotonic_ms() });
-        }
+        self.basis().raise_to(Reading { wall_ms, monotonic_ms: self.machine.monotonic_ms() });
     }
 
     fn basis(&self) -> MutexGuard<'_, Basis> {
@@ -114,9 +116,9 @@ impl Basis {
     /// Takes a lower bound of the present, unless something better is known.
     fn raise_to(&mut self, bound: Reading) {
         match *self {
-            Self::Agreed(_) => {}
+            Self::Alone | Self::Agreed(_) => {}
             Self::AtLeast(known) if known.at(bound.monotonic_ms) >= bound.wall_ms => {}
-            Self::Unknown | Self::Alone | Self::AtLeast(_) => *self = Self::AtLeast(bound),
+            Self::Unknown | Self::AtLeast(_) => *self = Self::AtLeast(bound),
         }
     }
 }
@@ -265,6 +267,15 @@ mod tests {
                 assert!(wrong.count() > 2 || !is_early, "{own_ms}, {others:?}");
             }
         }
+    }
+
+    #[test]
+    fn a_second_voter_does_not_set_the_present_back() {
+        let node = Fixture::boot(0);
+        node.hear(&[]);
+        node.hear(&[Some(-HOUR_MS)]);
+
+        assert_eq!(node.error_ms(), 0);
     }
 
     #[test]

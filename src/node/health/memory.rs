@@ -150,6 +150,8 @@ struct MemoryStatus {
     lack: Option<LowMemory>,
     is_spent: bool,
     kept: ReusableMemory,
+    /// The part of `kept` that no copy of the state can hold, bytes.
+    reusable_bytes: u64,
 }
 
 /// Follows the memory that jobs have left and that the process still has. New jobs fill it without making the process grow.
@@ -249,10 +251,13 @@ impl MemoryMonitor {
         let spent_bytes = limit_bytes - SPENT_BYTES.clamp(limit_bytes / 16, limit_bytes / 8);
         // The process keeps the memory that a purge frees, so its size alone doesn't show whether there is headroom. Requests
         // can't count on that memory, because it lies in small pieces: the closer the process is to the limit, the less of it
-        // counts, so that every step of backpressure still comes in turn. Jobs that have left the state aren't freed while a copy
-        // has them.
-        let kept_bytes = known.kept.follow(weight, now.process_bytes).saturating_sub(held_bytes);
-        let room_bytes = kept_bytes.min(2 * spent_bytes.saturating_sub(now.process_bytes));
+        // counts, so that every step of backpressure still comes in turn. Jobs that leave the state aren't freed while a copy has
+        // them, but a copy takes nothing of what was free before.
+        let kept_bytes = known.kept.follow(weight, now.process_bytes);
+        let free_before_bytes = known.reusable_bytes.min(kept_bytes);
+        known.reusable_bytes = kept_bytes.saturating_sub(held_bytes).max(free_before_bytes);
+        let room_bytes =
+            known.reusable_bytes.min(2 * spent_bytes.saturating_sub(now.process_bytes));
         let live_bytes = weight + held_bytes;
         let most_bytes = live_bytes + live_bytes / 10 * 3 + beside_jobs_bytes(max_bytes);
         let used_bytes = now.process_bytes.saturating_sub(room_bytes).min(most_bytes);
@@ -530,6 +535,17 @@ mod tests {
         let purged = memory(860, 4000, None);
         purged.look(20 * MB, 0, 20 * MB).unwrap();
         assert_eq!(purged.need(), None);
+    }
+
+    #[test]
+    fn a_copy_does_not_take_away_the_memory_that_was_free_before_it() {
+        let drained = memory(720, 4000, None);
+        drained.look(520 * MB, 0, 0).unwrap();
+        drained.look(260 * MB, 0, 0).unwrap();
+
+        drained.look(260 * MB, 0, 260 * MB).unwrap();
+
+        assert_eq!(drained.need(), None);
     }
 
     #[test]

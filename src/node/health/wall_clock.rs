@@ -148,6 +148,10 @@ impl ClockSkewMonitor {
             return skew;
         };
         self.clock.compare(own, &others);
+        if self.clock.is_known() && !self.clock.is_agreed() {
+            // The slower clock may be the wrong one, and the leader may know better.
+            self.clock.note_passed(self.replica.look(|machine| machine.state().wall().0));
+        }
 
         let present_ms = difference_ms(self.clock.wall_ms(), own.at(self.clock.monotonic_ms()));
         let skew = before.judged(&others);
