@@ -304,8 +304,7 @@ fn the_named_queue_is_the_default_for_jobs_that_name_none() {
     let said = user.queue(&["add", "--queue", "sms", "--file", "jobs.json", "--import-id", "b"]);
     assert!(said.stderr.contains("repeat the command with --import-id b"), "{said:?}");
     assert_eq!(user.queue(&["count", "--queue", "sms"]).with_code(0).trim(), "1000");
-    user.queue(&["add", "pdf", "--file", "jobs.csv", "--type", "t", "--priority", "9"])
-        .with_code(0);
+    user.queue(&["add", "--file", "jobs.csv", "--type", "t", "--priority", "9"]).with_code(0);
     assert_eq!(user.queue(&["count", "--type", "t"]).with_code(0).trim(), "2");
 }
 

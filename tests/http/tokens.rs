@@ -233,13 +233,13 @@ async fn a_token_is_refused_from_its_expiry_on() {
     assert_eq!(site.get("/tokens").await.json()["count"], 0);
 }
 
-/// The machine's clocks, with a wall clock that a test moves ahead by some ms.
+/// The machine's clocks, for which a test lets some ms pass.
 #[derive(Debug)]
 struct OffsetClock(MachineClock, AtomicU64);
 
 impl Clock for OffsetClock {
     fn monotonic_ms(&self) -> u64 {
-        self.0.monotonic_ms()
+        self.0.monotonic_ms() + self.1.load(Ordering::Relaxed)
     }
 
     fn wall_ms(&self) -> u64 {

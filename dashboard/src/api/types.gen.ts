@@ -171,7 +171,6 @@ export type ChildCounts = {
 };
 
 export type ChildRow = {
-  as_text?: boolean;
   error: string | null;
   index: number;
   omitted: boolean;
@@ -356,6 +355,7 @@ export type GetResponse = {
   queue?: QueueName;
   ready_in_ms?: number;
   result?: unknown;
+  result_omitted?: string;
   rev: Rev;
   run_at_ms?: number;
   run_max_ms?: number;
@@ -400,6 +400,7 @@ export type Job = {
   queue?: QueueName;
   ready_in_ms?: number;
   result?: unknown;
+  result_omitted?: string;
   run_at_ms?: number;
   run_max_ms?: number;
   share?: ShareName;
@@ -1595,7 +1596,7 @@ export const SCOPES: Record<keyof Calls, Scope[]> = {
   "GET /schedules": ["read"],
   "DELETE /schedules/{name}": ["admin","manage"],
   "GET /schedules/{name}": ["read"],
-  "PUT /schedules/{name}": ["admin","manage"],
+  "PUT /schedules/{name}": ["work","add","manage"],
   "POST /schedules/{name}/pause": ["admin","manage"],
   "POST /schedules/{name}/resume": ["admin","manage"],
   "POST /schedules/{name}/run": ["admin","manage"],

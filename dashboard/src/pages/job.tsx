@@ -129,6 +129,7 @@ export function JobPage({ name: id }: { name: string }) {
             <>
               <Progress job={job} />
               {saved && <Saved job={job} saved={saved} />}
+              {job.result_omitted && <p class="remark">The job's result is omitted: {job.result_omitted}</p>}
               <ValuePanel title="Result" value={job.result} />
               <ValuePanel title="Payload" value={job.payload} />
             </>
