@@ -1,7 +1,5 @@
 """Three voters on this machine, and programs that use them. The scripts beside this file are made of these."""
 
-from __future__ import annotations
-
 import atexit
 import functools
 import http.client

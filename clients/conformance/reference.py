@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 NAME, TOKEN = f"reference-{os.getpid()}", os.environ.get("QUEUE_ACCESS_TOKEN", "")
 TASKS = ["echo", "sleep", "fail", "big", "steps", "other"]
 servers = [urlsplit(it).netloc for it in os.environ["QUEUE_ADDR"].split(",")]
-running: dict[int, "Attempt"] = {}
+running: dict[int, Attempt] = {}
 stopping = threading.Event()
 
 

@@ -17,12 +17,11 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from itertools import cycle, islice
 from pathlib import Path
-from typing import Any, BinaryIO, TypeVar
+from typing import Any, BinaryIO
 
 HOST = "127.0.0.1"
 #: How long a worker gets for anything that has no deadline of its own, s.
 TIMEOUT = 20
-T = TypeVar("T")
 #: Cases run in parallel, and a server's port is free until the server has started. So no two of them may try the same port.
 _PORTS = cycle(random.sample(range(10_000, 20_000), 10_000))
 
@@ -74,7 +73,7 @@ class Message:
     body: bytes
 
     @classmethod
-    def read(cls, stream: BinaryIO) -> "Message":
+    def read(cls, stream: BinaryIO) -> Message:
         """Read a message. Raises `ConnectionError` at the end of the stream."""
         if not (first_line := stream.readline().decode().strip()):
             raise ConnectionError
@@ -87,7 +86,7 @@ class Message:
         return cls(first_line, headers, body)
 
     @classmethod
-    def error(cls, code: str) -> "Message":
+    def error(cls, code: str) -> Message:
         """Return a retryable error of a server."""
         body = {"error": code, "code": code, "retryable": True, "applied": "no", "details": {"retry_after_ms": 100}}
         return cls("HTTP/1.1 503 Service Unavailable", {"content-type": "application/json"}, json.dumps(body).encode())
@@ -242,7 +241,7 @@ class Rig(ExitStack):
         """Return a job."""
         return self.call(f"GET /work/get/{job}")
 
-    def until(self, condition: Callable[[], T], problem: str, seconds: float = TIMEOUT) -> T:
+    def until[T](self, condition: Callable[[], T], problem: str, seconds: float = TIMEOUT) -> T:
         """Return the condition's value once it is true."""
         deadline = time.monotonic() + seconds
         while not (value := condition()):

@@ -3,7 +3,7 @@
 
     clients/conformance/run.py QUEUE [--duties basic] -- COMMAND…
 
-QUEUE is the program `queue`. Requires Python 3.11 and `openssl`. Exits with 1 if a case fails, and keeps that case's logs.
+QUEUE is the program `queue`. Requires Python 3.15 and `openssl`. Exits with 1 if a case fails, and keeps that case's logs.
 """
 
 import argparse

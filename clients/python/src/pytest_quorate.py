@@ -1,7 +1,5 @@
 """Fixtures for the tests of programs that use Quorate. pytest finds them once the client is installed."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil
@@ -16,7 +14,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-if TYPE_CHECKING:
+if TYPE_CHECKING:  # pytest reads all attributes of a plugin, which would resolve a `lazy import`.
     from quorate import Worker
 
 #: How long a server may take to start, s.
@@ -131,7 +129,7 @@ def _is_ready(port: int) -> bool:
         status = json.load(connection.getresponse())
         # A new cluster takes newer options, such as `run_max`, a moment after its first jobs.
         return bool(status["leader_id"] and status["log_version"]["in_force"] == status["log_version"]["known"])
-    except (OSError, HTTPException, ValueError, KeyError):
+    except OSError, HTTPException, ValueError, KeyError:
         return False
     finally:
         connection.close()

@@ -172,6 +172,7 @@ PLACES = {
     "another thread": in_thread,
     "after os.fork": after_fork,
     "multiprocessing, fork": lambda: in_processes("fork"),
+    "multiprocessing, forkserver": lambda: in_processes("forkserver"),
     "multiprocessing, spawn": lambda: in_processes("spawn"),
     "multiprocessing.Pool": in_pool,
     "second asyncio.run": in_second_run,

@@ -140,6 +140,32 @@ def test_tasks_can_query_and_keep_their_cache_connections(server, first):
     run_program(server, DJANGO.format(first))
 
 
+GREENLETS = """
+from gevent import monkey; monkey.patch_all()
+import asyncio, threading, quorate
+
+app, entered = quorate.App(), threading.Barrier(2, timeout=20)
+
+@app.task(queue="greenlets", max_attempts=1)
+def plain():
+    async def blocks():
+        task = asyncio.current_task()
+        entered.wait()
+        return asyncio.current_task() is task
+    return asyncio.run(blocks())
+
+worker = app.worker(concurrency=2)
+(thread := threading.Thread(target=worker.run, daemon=True)).start()
+assert [job.result(30) for job in (plain.add(), plain.add())] == [True, True]
+worker.stop()
+thread.join()
+"""
+
+
+def test_each_greenlet_has_its_own_current_asyncio_task(server):
+    run_program(server, GREENLETS)
+
+
 def test_hooks_run_at_a_workers_start_and_end(server, caplog):
     app, calls = quorate.App(server.address), []
     app.on_stop(lambda: calls.append("stop"))

@@ -25,6 +25,7 @@ PLACES = [
     "another thread",
     "after os.fork",
     "multiprocessing, fork",
+    "multiprocessing, forkserver",
     "multiprocessing, spawn",
     "multiprocessing.Pool",
     "gunicorn --preload",

@@ -112,8 +112,9 @@ def both_processes():
         (f"def main():\n{textwrap.indent(TASKS, '    ')}\n    app.run(processes=1){MAIN}main()", False),
         (f"open('lock', 'x')\n{TASKS}{MAIN}app.run(processes=1)", False),
         (f"{TASKS}multiprocessing.set_start_method('fork', force=True)\napp.run(processes=1)", False),
+        (f"{TASKS}multiprocessing.set_start_method('forkserver', force=True)\napp.run(processes=1)", False),
     ],
-    ids=["global", "late task", "late variable", "local", "only once", "no guard"],
+    ids=["global", "late task", "late variable", "local", "only once", "no guard", "no guard, forkserver"],
 )
 def test_processes_import_the_app_or_fork_with_a_warning(start, tmp_path, capfd, text, is_imported):
     (tmp_path / "program.py").write_text(text)

@@ -1,9 +1,9 @@
-"""The application's task. With Django 6, you can import from `django.tasks` instead."""
+"""The application's task."""
 
 import time
 
 from django.contrib.auth.models import User
-from django_tasks import TaskContext, task
+from django.tasks import TaskContext, task
 
 
 @task(takes_context=True)

@@ -1,11 +1,11 @@
-"""The workflow of an order. With Django 6.1, you can import from `django.tasks` instead."""
+"""The workflow of an order."""
 
 import json
 from typing import Any
 from urllib.request import Request, urlopen
 
 from django.conf import settings
-from django_tasks import task
+from django.tasks import task
 
 import quorate
 
@@ -44,7 +44,7 @@ def fulfil(order_id: int, items: list[str]) -> None:
         job.step("ask", set_state, order_id, "awaiting approval")
         job.receive("approval", ["approval"], timeout=86_400)
         job.step("book", book_pickup, order_id)
-    except (quorate.StepFailed, quorate.WaitTimedOut):  # These are saved, so every run gets them. `ChildFailed` is one, too.
+    except quorate.StepFailed, quorate.WaitTimedOut:  # These are saved, so every run gets them. `ChildFailed` is one, too.
         job.step("refund", post, "/payments", f"{job.id}/refund", order=order_id, cents=-cents)
         job.sleep("settlement", 2)
     else:

@@ -46,7 +46,7 @@ def api(method: str, path: str, body: Json | None = None) -> Json:
     try:
         connections.own.request(method, path, body and json.dumps(body), headers)
         response = connections.own.getresponse()
-    except (http.client.RemoteDisconnected, ssl.SSLEOFError, BrokenPipeError):  # The server closes idle connections.
+    except http.client.RemoteDisconnected, ssl.SSLEOFError, BrokenPipeError:  # The server closes idle connections.
         del connections.own
         return api(method, path, body)
     result: Json = json.load(response)

@@ -7,10 +7,9 @@ import time
 import traceback
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 Json = dict[str, Any]
-T = TypeVar("T")
 
 CHECKOUT = Path(__file__).resolve().parents[3]
 #: The test's own folder, which `run` has created.
@@ -32,7 +31,7 @@ def sh(script: str, stdin: str = "", folder: Path = HOME) -> str:
     return done.stdout.strip()
 
 
-def wait_for(what: str, condition: Callable[[], T | None], seconds: float = 120) -> T:
+def wait_for[T](what: str, condition: Callable[[], T | None], seconds: float = 120) -> T:
     """Return the first true result of a condition."""
     deadline = time.monotonic() + seconds
     while not (result := condition()):

@@ -1,7 +1,5 @@
 """The command `quorate`."""
 
-from __future__ import annotations
-
 import argparse
 import re
 import signal

@@ -1,7 +1,5 @@
 """Keeps an add from overtaking the adds of its dependencies, which may travel in other requests of this process."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """Detects a workflow's calls without `await`."""
 
-from __future__ import annotations
-
 from collections.abc import Coroutine, Generator
 from typing import Any
 

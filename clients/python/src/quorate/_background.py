@@ -3,8 +3,6 @@
 The heartbeat process runs this file, too: it imports nothing of the package but `_clock`.
 """
 
-from __future__ import annotations
-
 import _thread
 import os
 import sys

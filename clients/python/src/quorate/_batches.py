@@ -1,14 +1,12 @@
 """Puts what is asked for at the same time into one request."""
 
-from __future__ import annotations
-
 import asyncio
 import queue
 import threading
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from itertools import islice
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from ._json import encoded
 from .errors import InvalidArgument, TooLarge
@@ -22,7 +20,6 @@ _UNRELATED_BYTES_MAX = 256 << 10
 #: Requests that may be under way. While they are, the next one fills.
 _IN_FLIGHT_MAX = 3
 
-T = TypeVar("T")
 ItemResult = dict[str, Any] | Exception
 SendBatch = Callable[[Sequence[bytes]], Awaitable[Sequence[ItemResult]]]
 
@@ -60,7 +57,7 @@ async def send_bisecting(send: SendBatch, items: Sequence[bytes]) -> Sequence[It
         return [*await send_bisecting(send, items[:half]), *await send_bisecting(send, items[half:])]
 
 
-def _take(waiting: deque[tuple[bytes, T]]) -> list[tuple[bytes, T]]:
+def _take[T](waiting: deque[tuple[bytes, T]]) -> list[tuple[bytes, T]]:
     """Remove the items of the next request from those that wait."""
     batch: list[tuple[bytes, T]] = []
     bytes_left = bytes_max([item for item, _ in list(islice(waiting, _ITEMS_MAX))])

@@ -1,7 +1,5 @@
 """The checkpoints of one attempt. During a shortage, the last one stays in this process."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Batches: child sets whose parent no worker runs."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import suppress
 from typing import Any, cast

@@ -1,7 +1,5 @@
 """A workflow's `call` and `gather`: adds the children, and waits for them."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import nullcontext
 from copy import copy

@@ -1,7 +1,5 @@
 """The items of a child set, encoded for `POST /work/children`."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Iterable, Mapping

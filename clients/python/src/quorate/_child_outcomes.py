@@ -1,25 +1,20 @@
 """Reads the outcomes of a child set."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, Generic, NoReturn, TypeVar, get_args
+from typing import Any, NoReturn, get_args
 
 from ._io import run
 from ._values import ValueCodec
 from .children import ChildState, Counts, Outcome, _Loader
 from .errors import ChildFailed
 
-R = TypeVar("R")
-T = TypeVar("T")
-
 _UNSUCCESSFUL: tuple[ChildState, ...] = ("failed", "cancelled", "expired")
 #: The most rows of one response.
 _PAGE_MAX = 1000
 
 
-class AsyncChildren(Generic[R]):
+class AsyncChildren[R]:
     """The children of one `gather`, for asyncio."""
 
     #: In a workflow: ends the run, if the outcomes don't belong to the caller's items.
@@ -91,7 +86,7 @@ class AsyncChildren(Generic[R]):
         return Outcome(index, row.get("work_id"), row["state"], row.get("error"), reason, row.get("result"), loader)
 
 
-class Children(Generic[R]):
+class Children[R]:
     """The children of one `gather`."""
 
     def __init__(self, children: AsyncChildren[R]) -> None:
@@ -113,7 +108,7 @@ class Children(Generic[R]):
         return blocking(self._children.results())
 
 
-def blocking(values: AsyncIterator[T]) -> Iterator[T]:
+def blocking[T](values: AsyncIterator[T]) -> Iterator[T]:
     """Iterate over what a blocking client yields."""
 
     async def following() -> T:

@@ -3,8 +3,6 @@
 The heartbeat process runs this file, too: it imports nothing of the package.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from functools import partial

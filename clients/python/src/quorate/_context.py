@@ -1,7 +1,5 @@
 """The job that the running code works on."""
 
-from __future__ import annotations
-
 from contextvars import ContextVar
 from typing import Any
 

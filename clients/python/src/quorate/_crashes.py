@@ -1,7 +1,5 @@
 """Lets a supervisor report the jobs that a dead worker process was running, and a worker those that timed out."""
 
-from __future__ import annotations
-
 import marshal
 import time
 from contextlib import suppress
@@ -38,7 +36,7 @@ class RunningJobs:
         self._memory: Any
         try:
             self._memory = multiprocessing.RawArray("c", size * _RECORD_BYTES)
-        except (OSError, ImportError):  # Without a writable folder or `ctypes`, a crash is reported without its jobs.
+        except OSError, ImportError:  # Without a writable folder or `ctypes`, a crash is reported without its jobs.
             self._memory = b""
         self._free = list(range(0, len(self._memory), _RECORD_BYTES))
         self._offsets: dict[int, int] = {}

@@ -1,7 +1,5 @@
 """Where tasks are defined: tells a module that is loaded again from two functions under one name."""
 
-from __future__ import annotations
-
 import dis
 import functools
 import inspect
@@ -9,9 +7,7 @@ import sys
 from dataclasses import dataclass
 from pathlib import PurePath
 from types import CodeType, FrameType, FunctionType
-from typing import Any, Generic, Self, TypeVar
-
-T = TypeVar("T")
+from typing import Any, Self
 
 
 @dataclass(frozen=True, eq=False)
@@ -47,7 +43,7 @@ class ModuleLoad:
         return self.repeats(earlier) and name_of(before) == name_of(function) and "<" not in name_of(function)
 
 
-class HookRegistry(Generic[T]):
+class HookRegistry[T]:
     """Functions in the order of their definition. Those of a reloaded module replace its earlier ones."""
 
     def __init__(self) -> None:

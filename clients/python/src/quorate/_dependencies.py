@@ -1,7 +1,5 @@
 """The results of jobs as the arguments of a task."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from math import inf
@@ -56,7 +54,7 @@ def send_around(values: ValueCodec, argument: Any) -> Any:
         return list(argument)
     try:
         return values.with_gaps.send(list(argument))
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return values.with_gaps.send(tuple(argument))
 
 

@@ -1,7 +1,5 @@
 """Carries Django's cache connections from job to job. Django keeps them in a context variable, which starts empty."""
 
-from __future__ import annotations
-
 import sys
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Writes and reads the outbox through a database of Django."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from contextvars import copy_context

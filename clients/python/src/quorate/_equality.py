@@ -1,7 +1,5 @@
 """Whether a value has arrived as it was given."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Shows the failed attempts of a job to whoever waits for it."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Runs the program's hooks for final failures, so that they delay neither jobs nor log lines."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future, wait

@@ -1,7 +1,5 @@
 """Formats the exception that ended a job as the job's error."""
 
-from __future__ import annotations
-
 import re
 import traceback
 from collections.abc import Callable

@@ -1,13 +1,11 @@
 """The calls of a job that resumes. Each carries the job's token, is retried while the lease holds, and may end the attempt."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
 from math import inf
-from typing import Any, NoReturn, Protocol, TypeVar
+from typing import Any, NoReturn, Protocol
 from urllib.parse import quote
 
 from ._clock import monotonic
@@ -15,8 +13,6 @@ from ._io import run
 from ._json import encoded
 from ._logs import log_for
 from .errors import ApiError, NotFound, OutcomeUnknown, Refuse, StaleToken, Suspended, TooLarge, Unreachable
-
-T = TypeVar("T")
 
 #: The codes with which a cluster or a queue refuses to store more.
 NO_SPACE = ("memory_full", "disk_full", "queue_full")
@@ -36,7 +32,7 @@ _POLL_MIN, _POLL_MAX = 0.001, 0.05
 must_block: ContextVar[bool] = ContextVar("quorate_must_block", default=False)
 
 
-def run_here(call: Coroutine[Any, Any, T]) -> T:
+def run_here[T](call: Coroutine[Any, Any, T]) -> T:
     """Make a job's call without its event loop."""
     outer = must_block.set(True)
     try:

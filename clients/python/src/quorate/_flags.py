@@ -1,7 +1,5 @@
 """The flags that `quorate worker` and `manage.py quorate_worker` share."""
 
-from __future__ import annotations
-
 from argparse import ArgumentParser
 from collections.abc import Mapping
 from typing import Any

@@ -1,14 +1,13 @@
 """Under gevent, threads are greenlets of one real thread, so all of them would see the worker's event loop as running."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
+from asyncio.tasks import _swap_current_task  # type: ignore[attr-defined]
 from typing import Any
 
 
 def isolate_event_loops() -> None:
-    """Make the running event loop local to each greenlet, if gevent has patched threads."""
+    """Make the running event loop and its current task local to each greenlet, if gevent has patched threads."""
     monkey = sys.modules.get("gevent.monkey")
     if monkey is None or not monkey.is_module_patched("threading"):
         return
@@ -17,10 +16,14 @@ def isolate_event_loops() -> None:
 
     def on_switch(event: str, greenlets: tuple[Any, Any]) -> None:
         origin, target = greenlets
-        origin._quorate_loop = asyncio._get_running_loop()
+        loop = asyncio._get_running_loop()
+        origin._quorate_running = loop, None if loop is None else _swap_current_task(loop, None)
         if previous is not None:
             previous(event, greenlets)
-        asyncio._set_running_loop(getattr(target, "_quorate_loop", None))
+        loop, task = getattr(target, "_quorate_running", (None, None))
+        asyncio._set_running_loop(loop)
+        if task is not None:
+            _swap_current_task(loop, task)
 
     if getattr(previous, "__module__", None) != __name__:
         greenlet.settrace(on_switch)

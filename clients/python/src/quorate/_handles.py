@@ -1,7 +1,5 @@
 """Jobs in the hands of a program for asyncio: those that it added, and those that it claimed."""
 
-from __future__ import annotations
-
 import builtins
 import json
 import time
@@ -14,7 +12,7 @@ from datetime import datetime
 from functools import cached_property, lru_cache, partial
 from math import inf
 from types import TracebackType
-from typing import Any, NoReturn, ParamSpec, Protocol, Self, TypeVar, overload
+from typing import Any, NoReturn, Protocol, Self, overload
 
 from . import _child_calls
 from ._base_errors import result_omitted
@@ -58,9 +56,6 @@ from .jobs import (
     since_epoch,
 )
 from .saved import Message
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 #: The most topics of one `receive`.
 _TOPICS_MAX = 16
@@ -281,7 +276,7 @@ class AsyncClaimed:
                 raise
             result = rejected(refusal)
             await self._send_completion(result, then)
-        except (TypeError, ValueError, RecursionError):  # The request nests the result deeper, or a thread has changed it.
+        except TypeError, ValueError, RecursionError:  # The request nests the result deeper, or a thread has changed it.
             if result.value is None:
                 raise
             result = unstorable(result.value)
@@ -362,9 +357,9 @@ class AsyncClaimed:
         return self._output_bytes - size
 
     @overload
-    async def step(self, name: str, function: Callable[P, Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs) -> T: ...
+    async def step[**P, T](self, name: str, function: Callable[P, Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs) -> T: ...
     @overload
-    async def step(self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T: ...
+    async def step[**P, T](self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T: ...
     async def step(self, name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
         """In a workflow, call a function and save its result. Later runs get that result without the call.
 
@@ -382,7 +377,7 @@ class AsyncClaimed:
     @overload
     async def last_checkpoint(self) -> Any: ...
     @overload
-    async def last_checkpoint(self, *, type: builtins.type[T]) -> T | None: ...
+    async def last_checkpoint[T](self, *, type: builtins.type[T]) -> T | None: ...
     async def last_checkpoint(self, *, type: Any = None) -> Any:
         """Return the last checkpoint, as JSON or converted to `type`; `None` if there is none."""
         text = await self._use_checkpoints().last() if self._workflow is None else self._workflow.last_checkpoint()
@@ -412,7 +407,7 @@ class AsyncClaimed:
         self, name: str, topics: str | Sequence[str], timeout: Seconds | None = None, *, close: bool = False
     ) -> Coroutine[Any, Any, Message[Any]]: ...
     @overload
-    def receive(
+    def receive[T](
         self,
         name: str,
         topics: str | Sequence[str],
@@ -446,9 +441,11 @@ class AsyncClaimed:
         return workflow.track(name, receive)
 
     @overload
-    def call(self, name: str, task: DescribesJobs[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, T]: ...
+    def call[**P, T](
+        self, name: str, task: DescribesJobs[P, T], /, *args: P.args, **kwargs: P.kwargs
+    ) -> Coroutine[Any, Any, T]: ...
     @overload
-    def call(self, name: str, job: JobDescription[T], /) -> Coroutine[Any, Any, T]: ...
+    def call[T](self, name: str, job: JobDescription[T], /) -> Coroutine[Any, Any, T]: ...
     @overload
     def call(self, name: str, job: Mapping[str, Any], /) -> Coroutine[Any, Any, Any]: ...
     def call(self, name: str, task: Any, /, *args: Any, **kwargs: Any) -> Coroutine[Any, Any, Any]:
@@ -465,7 +462,7 @@ class AsyncClaimed:
         return workflow.track(name, partial(_child_calls.call, workflow, name, item))
 
     @overload
-    def gather(
+    def gather[T](
         self, name: str, jobs: Iterable[JobDescription[T]], timeout: Seconds | None = None, *, allow_failures: bool = False
     ) -> Coroutine[Any, Any, AsyncChildren[T]]: ...
     @overload

@@ -21,8 +21,6 @@ The lease of a cancelled job is extended until its `end` or `drop`, because the 
           {"refused": {"error": "…", …}}       a server's response, each time that it refuses the access token
 """
 
-from __future__ import annotations
-
 import json
 import os
 import queue
@@ -595,7 +593,7 @@ def _wait_for_the_end_of(parent: int) -> None:
     """Return when that process, which started this one, has ended."""
     try:
         process = os.pidfd_open(parent)
-    except (AttributeError, OSError):
+    except AttributeError, OSError:
         while os.getppid() == parent:
             time.sleep(0.2)
     else:

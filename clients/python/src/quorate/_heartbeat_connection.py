@@ -1,7 +1,5 @@
 """The heartbeat process's connections to the servers. This file imports only modules that `_leases` names."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import socket

@@ -4,8 +4,6 @@ With Django that takes care: its database connections belong to threads, and the
 thread than the function.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence

@@ -1,7 +1,5 @@
 """An incremental parser of HTTP/1.1 responses."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 
@@ -47,7 +45,7 @@ class ResponseParser:
         self._received += data
         try:
             return self._read()
-        except (ValueError, IndexError):
+        except ValueError, IndexError:
             start = bytes(self._received[:60]).decode("latin-1")
             raise WrongServerError(f"the server responded with {start!r}, which isn't HTTP") from None
 

@@ -1,7 +1,5 @@
 """Names for what must be known again when it is repeated."""
 
-from __future__ import annotations
-
 import os
 import time
 

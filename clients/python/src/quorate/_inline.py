@@ -1,7 +1,5 @@
 """Runs tasks where they are added, for tests: `App.inline`."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import json
@@ -210,7 +208,7 @@ class InlineClient(AsyncClient):
                 self._jobs[job.id] = await (self._run_batch if job.type == BATCH_TYPE else self._try)(raw, chain, depth)
         except Exception as error:
             if isinstance(error, RecursionError) and depth > _DEPTH_MAX // 10:
-                chain.abort(endless)  # From Python 3.12, calls through C have a fixed limit.
+                chain.abort(endless)  # The stack's size limits calls through C.
             # An endless chain's traceback grows with each job, and formatting all of them would take seconds.
             text = f"{type(error).__name__}: {error}" if chain.is_endless else failure(error, str)["error"]
             self._jobs[job.id] = Job.of(raw | {"state": "failed", "error": text})

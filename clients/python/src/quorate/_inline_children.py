@@ -1,7 +1,5 @@
 """Stores a child set within `App.inline`, as a server does."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Mapping

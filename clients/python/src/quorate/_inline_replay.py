@@ -1,7 +1,5 @@
 """Compares the runs of a workflow within `App.inline`."""
 
-from __future__ import annotations
-
 from itertools import zip_longest
 
 from ._workflow import Workflow

@@ -1,7 +1,5 @@
 """Stores a job's steps, checkpoint, waits and messages within `App.inline`, as a server does."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from copy import deepcopy

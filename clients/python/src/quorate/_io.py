@@ -4,8 +4,6 @@ Everything else of the client is written once, as coroutines. A blocking client 
 waits for an event loop: so it works after a `fork`, under gevent, inside `async` functions and while the interpreter ends.
 """
 
-from __future__ import annotations
-
 import asyncio
 import select
 import socket
@@ -14,14 +12,12 @@ import time
 from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 from ._clock import is_frozen, monotonic
 from ._gevent import isolate_event_loops
 from ._http import HandshakeError, Response, ResponseParser
 from ._resolver import Address
-
-T = TypeVar("T")
 
 #: How long a server may take none of a request, s.
 _SEND_TIMEOUT = 30.0
@@ -76,7 +72,7 @@ class IOBackend(Protocol):
         """Carry this out, even when the caller is interrupted meanwhile."""
 
 
-def run(coroutine: Coroutine[Any, Any, T]) -> T:
+def run[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Return what a coroutine of a blocking client comes to."""
     try:
         coroutine.send(None)
@@ -93,14 +89,14 @@ def has_loop() -> bool:
     return False
 
 
-async def with_real_clock(coroutine: Coroutine[Any, Any, T]) -> T:
+async def with_real_clock[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Run the main coroutine of an event loop that the client owns, with timers that ignore a frozen clock."""
     with suppress(AttributeError):  # Other kinds of loops have their own clock.
         asyncio.get_running_loop().time = monotonic  # type: ignore[method-assign]
     return await coroutine
 
 
-def in_a_loop(begin: Callable[[], Coroutine[Any, Any, T]]) -> T:
+def in_a_loop[T](begin: Callable[[], Coroutine[Any, Any, T]]) -> T:
     """Return what a coroutine comes to, on an event loop in a thread of its own: the caller's may have one that runs."""
     isolate_event_loops()
     runner = asyncio.Runner()
@@ -128,7 +124,7 @@ def _handshake() -> Iterator[None]:
         yield
     except TimeoutError:
         raise HandshakeError("the TLS handshake timed out") from None
-    except (ConnectionError, ssl.SSLEOFError, ssl.SSLZeroReturnError, ssl.SSLSyscallError):
+    except ConnectionError, ssl.SSLEOFError, ssl.SSLZeroReturnError, ssl.SSLSyscallError:
         raise HandshakeError("the server closed the connection during the TLS handshake") from None
 
 
@@ -224,7 +220,7 @@ class EventLoopIO:
             deadlines = [monotonic() + timeout]
             try:
                 return await self._connect(address, timeout, tls, deadlines)
-            except (TimeoutError, HandshakeError):
+            except TimeoutError, HandshakeError:
                 if monotonic() < deadlines[-1] + _BLOCKED_AFTER:
                     raise
         return await self._connect(address, timeout, tls, [])

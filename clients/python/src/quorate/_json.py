@@ -1,7 +1,5 @@
 """JSON as it is sent."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 
@@ -35,6 +33,6 @@ def _find(value: Any, path: str, depth: int = 0) -> str | None:
             return found
     try:
         _ENCODER.encode(value).encode()
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return path
     return None

@@ -4,8 +4,6 @@ Responses name their server and its leader, so the spelling of addresses doesn't
 current server: a follower carries long polls through a failover, and reports that a hung leader is replaced.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from ._clock import monotonic

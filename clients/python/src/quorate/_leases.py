@@ -1,7 +1,5 @@
 """The jobs that a client holds, whose leases the heartbeat process extends (`_heartbeat.py`)."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

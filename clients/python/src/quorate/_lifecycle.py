@@ -1,7 +1,5 @@
 """Runs the hooks for a worker's start and end."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from collections.abc import Callable, Iterable

@@ -1,7 +1,5 @@
 """What workers log."""
 
-from __future__ import annotations
-
 import logging
 import sys
 import traceback

@@ -1,7 +1,5 @@
 """Warnings about adds that may not do what their caller meant."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from math import inf
 from typing import Any

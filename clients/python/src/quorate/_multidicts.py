@@ -1,7 +1,5 @@
 """Finds mappings with several values for a key, such as a web form. JSON would keep only one of the values."""
 
-from __future__ import annotations
-
 import sys
 from collections import deque
 from collections.abc import Mapping

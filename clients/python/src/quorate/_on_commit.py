@@ -1,7 +1,5 @@
 """Defers adds until Django's transaction commits, and limits how long they block the request."""
 
-from __future__ import annotations
-
 import sys
 from collections import defaultdict
 from collections.abc import Callable
@@ -65,8 +63,7 @@ class _Commit:
         if frame is None or (remaining := frame.f_locals.get("current_run_on_commit")) is None:
             return None
         if not (remaining and isinstance(commit := remaining[-1][1], _Commit)):
-            size = 3 if "robust" in frame.f_locals else 2  # Pairs before Django 4.2.
-            remaining.append((set(), commit := cls(remaining), False)[:size])
+            remaining.append((set(), commit := cls(remaining), False))
         return commit
 
     def __call__(self) -> None:

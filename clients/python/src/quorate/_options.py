@@ -1,16 +1,11 @@
 """Checks the names of options, and says what to write instead of a misspelling or another library's name."""
 
-from __future__ import annotations
-
 import functools
 import inspect
 import logging
 import re
 from collections.abc import Callable, Collection, Iterable
-from typing import Any, TypeVar, cast
-
-F = TypeVar("F", bound=Callable[..., Any])
-T = TypeVar("T", bound=type)
+from typing import Any, cast
 
 #: The options of Celery, RQ, Dramatiq, arq and BullMQ, by the option that replaces them. The first that a call has is named.
 _REPLACED = {
@@ -107,7 +102,7 @@ def warn_ignored(name: str, why: str) -> None:
     log.warning("the option %r is ignored: %s", name, why)
 
 
-def checks_options(function: F) -> F:
+def checks_options[F: Callable[..., Any]](function: F) -> F:
     """Give a method's unknown keyword arguments the messages of `check_options`."""
     known, what = list(inspect.signature(function).parameters)[1:], function.__qualname__.removesuffix(".__init__")
 
@@ -119,7 +114,7 @@ def checks_options(function: F) -> F:
     return cast(F, checked)
 
 
-def points_to(replacements: dict[str, str]) -> Callable[[T], T]:
+def points_to[T: type](replacements: dict[str, str]) -> Callable[[T], T]:
     """Make a class's `AttributeError` say what to use. Each key has attributes of other libraries, separated by spaces."""
     advice = {name: ours for names, ours in replacements.items() for name in names.split()}
 

@@ -1,20 +1,16 @@
 """Inserts jobs into the table `quorate_outbox`, on the caller's database connection."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from importlib import import_module
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, cast
 
 from ._handles import _without_payload
 from ._ids import new_id
 from ._json import encoded
 from ._validation import invalid, validated
 from .jobs import as_sent
-
-R = TypeVar("R")
 
 #: With a parameter of the type `json`, some drivers would encode the text again.
 _INSERT = "INSERT INTO quorate_outbox (id, job) VALUES (%s, %s::text::json)"
@@ -24,7 +20,7 @@ _ASYNC = {"sqlalchemy.AsyncSession", "sqlalchemy.async_scoped_session", "sqlalch
 _ASYNC |= {"psycopg.AsyncConnection", "asyncpg.Connection", "asyncpg.PoolConnectionProxy"}
 
 
-class OutboxId(str, Generic[R]):
+class OutboxId[R](str):
     """The id of a job that was inserted into the outbox."""
 
     _is_unique = False

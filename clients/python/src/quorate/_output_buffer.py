@@ -1,7 +1,5 @@
 """The output of one attempt that no server has stored yet. The heartbeat process runs this file: it imports no other."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Copies a job's `logging` records and what it prints into its output. It follows the job's context."""
 
-from __future__ import annotations
-
 import logging
 import sys
 import threading

@@ -1,7 +1,5 @@
 """Reads a job's stored output."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any
 from urllib.parse import urlencode

@@ -1,7 +1,5 @@
 """Sends the output of jobs from the heartbeat process, so that a busy or crashed worker loses none of it."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterable
 from typing import Any

@@ -1,7 +1,5 @@
 """Keeps a workflow on the path of its earlier runs. The run reports its calls, and the servers decide whether it proceeds."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Any
 

@@ -10,8 +10,6 @@ Where a proxy ends TLS, `ca_file` names a file with other CAs, or is `system` fo
 The heartbeat process runs this file, too: it imports nothing of the package but `_token`.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import re

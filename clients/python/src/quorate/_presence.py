@@ -1,7 +1,5 @@
 """How a worker shows that it runs: to the servers, and to a liveness probe. Nothing here delays a claim."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress

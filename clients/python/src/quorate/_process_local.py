@@ -5,13 +5,11 @@ They are never kept in a client itself, but in a `ProcessLocal`, which makes the
 and for the server of a test.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncGenerator, Callable
 from contextlib import suppress
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from . import _testing
 
@@ -23,7 +21,6 @@ class Closeable(Protocol):
         """End it. Needs no event loop that runs."""
 
 
-T = TypeVar("T", bound=Closeable)
 _Key = tuple[asyncio.AbstractEventLoop | None, str | None]
 
 
@@ -35,7 +32,7 @@ def running_loop() -> asyncio.AbstractEventLoop:
         raise RuntimeError("AsyncClient needs a running asyncio event loop; use Client in synchronous code") from None
 
 
-class ProcessLocal(Generic[T]):
+class ProcessLocal[T: Closeable]:
     """Has one `T` for each process and, if `by_loop`, for each event loop that runs in it."""
 
     def __init__(self, make: Callable[[], T], *, by_loop: bool) -> None:

@@ -1,7 +1,5 @@
 """The worker processes of an `App`, and their supervisor."""
 
-from __future__ import annotations
-
 import asyncio
 import multiprocessing
 import os
@@ -77,7 +75,8 @@ class Supervisor:
             self._pickled = pickle.dumps(app)
         except TypeError as error:
             self._fork(str(error))
-        if self._pickled is not None and multiprocessing.get_start_method() == "fork" and _lacks_a_guard():
+        # The default is `spawn` on macOS, where forking is unsafe, and `forkserver` on Linux.
+        if self._pickled is not None and multiprocessing.get_start_method() != "spawn" and _lacks_a_guard():
             self._fork('importing the program would run it again; move its startup code under `if __name__ == "__main__":`')
 
     def run(self) -> None:

@@ -1,7 +1,5 @@
 """What a workflow's function has called and seen in one run, and the order in which an `async` function gets its outcomes."""
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 from collections.abc import Callable, Coroutine, Iterator

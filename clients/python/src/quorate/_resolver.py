@@ -4,8 +4,6 @@ All clients of a process share them, and pass them on to the heartbeat process a
 runs this file, too: it imports nothing of the package but `_clock` and `_background`.
 """
 
-from __future__ import annotations
-
 import encodings.idna  # noqa: F401  # Else a look-up's thread would import it, which a fork or gevent can deadlock.
 import ipaddress
 import os

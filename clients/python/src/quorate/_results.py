@@ -3,8 +3,6 @@
 A reason follows "the result of job X is omitted: ". It has paths and types, but none of the result's values.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from contextlib import suppress

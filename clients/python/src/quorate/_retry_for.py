@@ -1,7 +1,5 @@
 """Converts `retry_for` to attempts and a backoff. The other clients compute the same numbers."""
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import Any
 

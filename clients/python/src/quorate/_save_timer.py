@@ -3,8 +3,6 @@
 It uses threads, because a function may block its own thread or event loop. A step only adds and removes one entry of a dict.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 import queue

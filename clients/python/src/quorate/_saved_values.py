@@ -1,7 +1,5 @@
 """Converts the values of steps, checkpoints and messages, like the results of tasks."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 from contextlib import suppress

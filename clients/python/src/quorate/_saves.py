@@ -3,8 +3,6 @@
 The value of a short step may be *pending*: the function has it already, and it is saved by the run's next request or a timer.
 """
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Decides when a workflow's steps may start, and releases the job while it only has waits and backoffs."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager

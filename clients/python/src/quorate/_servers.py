@@ -3,8 +3,6 @@
 Every request has an identity, so that asking another server again is always safe.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -12,8 +12,6 @@ then reads the run state.
 The heartbeat process runs this file, too: it imports only `_clock` of the package.
 """
 
-from __future__ import annotations
-
 import mmap
 import os
 import weakref
@@ -50,7 +48,7 @@ class SharedRunStates:
             return cls(f"quorate-{os.urandom(16).hex()}")
         try:
             file = os.memfd_create("quorate")  # It needs no folder that may be written to.
-        except (AttributeError, OSError):
+        except AttributeError, OSError:
             import tempfile
 
             with tempfile.TemporaryFile() as temporary:

@@ -1,7 +1,5 @@
 """What SIGTERM and Ctrl-C do while a worker runs."""
 
-from __future__ import annotations
-
 import os
 import signal
 import threading

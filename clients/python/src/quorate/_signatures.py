@@ -1,10 +1,9 @@
 """What the signature of a task's function means: which arguments it takes, and of which types."""
 
-from __future__ import annotations
-
 import functools
 import inspect
 import sys
+from annotationlib import Format
 from collections.abc import Callable, Mapping
 from inspect import Parameter
 from types import GenericAlias, SimpleNamespace
@@ -13,13 +12,9 @@ from typing import Any, get_args, get_origin, get_type_hints
 from ._values import UnknownType
 
 
-def signature_of(function: Callable[..., Any]) -> inspect.Signature:
+def signature_of(function: Callable[..., Any], *, follow_wrapped: bool = True) -> inspect.Signature:
     """Return a function's signature, also if its annotations have names that only type checkers know."""
-    if sys.version_info >= (3, 14):
-        from annotationlib import Format
-
-        return inspect.signature(function, annotation_format=Format.FORWARDREF)
-    return inspect.signature(function)
+    return inspect.signature(function, follow_wrapped=follow_wrapped, annotation_format=Format.FORWARDREF)
 
 
 def kind_of(function: Callable[..., Any], signature: inspect.Signature, name: str) -> Any:
@@ -29,7 +24,7 @@ def kind_of(function: Callable[..., Any], signature: inspect.Signature, name: st
     try:
         stub = SimpleNamespace(__annotations__={name: annotation})
         kind = get_type_hints(stub, _globals(function), include_extras=True)[name]
-    except (NameError, AttributeError, SyntaxError, TypeError) as error:
+    except (NameError, AttributeError, ImportError, SyntaxError, TypeError) as error:
         # To Python, an annotation may be anything.
         return UnknownType(f"its annotation can't be resolved at runtime ({error})")
     is_unpacked = str(get_origin(kind)).endswith(".Unpack")

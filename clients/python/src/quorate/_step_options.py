@@ -1,15 +1,10 @@
 """What `job.options(…)` returns."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
-from typing import Any, ParamSpec, TypeVar, cast, overload
+from typing import Any, cast, overload
 
 from ._workflow import Workflow
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 _ATTEMPTS_MAX = 1000
 
@@ -23,11 +18,13 @@ class AsyncStepOptions:
         self._track, self._step = workflow.track, partial(workflow.step, max_attempts=max_attempts, result=result)
 
     @overload
-    def step(
+    def step[**P, T](
         self, name: str, function: Callable[P, Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs
     ) -> Coroutine[Any, Any, T]: ...
     @overload
-    def step(self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, T]: ...
+    def step[**P, T](
+        self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs
+    ) -> Coroutine[Any, Any, T]: ...
     def step(self, name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Coroutine[Any, Any, Any]:
         """Do what `job.step` does."""
         return self._track(name, partial(self._step, name, partial(function, *args, **kwargs), is_async=True))
@@ -39,6 +36,6 @@ class StepOptions:
     def __init__(self, options: AsyncStepOptions, run: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
         self._step, self._run = options._step, run
 
-    def step(self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+    def step[**P, T](self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """Do what `job.step` does."""
         return cast(T, self._run(self._step(name, partial(function, *args, **kwargs), is_async=False)))

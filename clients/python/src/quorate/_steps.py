@@ -1,7 +1,5 @@
 """What the parts of a workflow share: names, requests, and the step within which code runs."""
 
-from __future__ import annotations
-
 import re
 from contextvars import ContextVar
 from math import ceil, inf

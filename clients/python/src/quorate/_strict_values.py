@@ -1,7 +1,5 @@
 """Converts a workflow's results, messages and states to JSON, or names the part that has no JSON form."""
 
-from __future__ import annotations
-
 import dataclasses
 import math
 from collections.abc import Iterator, Mapping
@@ -47,7 +45,7 @@ def _by_annotation(value: Any, path: str, codec: ValueCodec) -> Any:
         return form
     try:
         form, change = codec.dump(value)
-    except (TypeError, ValueError):  # Pydantic doesn't know NumPy's scalars.
+    except TypeError, ValueError:  # Pydantic doesn't know NumPy's scalars.
         change = difference(value, codec.load(form := _json_form(value, path)))
     if change is not None:
         raise ValueError(path + (change if change[0] in "[ " else f" {change}"))

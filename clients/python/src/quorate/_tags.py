@@ -1,7 +1,5 @@
 """The limits of tags, and the tags that carry a trace."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

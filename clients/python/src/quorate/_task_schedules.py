@@ -1,7 +1,5 @@
 """Sets the schedules of an app's tasks when a worker starts, and reports schedules that are left over."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Keeps the clients of a test away from real servers, whatever addresses they have."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Threads for functions that block. They don't keep a program from ending, as those of an executor do."""
 
-from __future__ import annotations
-
 import asyncio
 import queue
 import threading
@@ -9,9 +7,7 @@ from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
 class ThreadPool:
@@ -23,7 +19,7 @@ class ThreadPool:
         self._results: deque[tuple[asyncio.Future[Any], Any]] = deque()
         self._is_delivery_due = False
 
-    async def call(self, function: Callable[[], T]) -> T:
+    async def call[T](self, function: Callable[[], T]) -> T:
         """Return what a function returns. It must not raise."""
         loop = asyncio.get_running_loop()
         ended: asyncio.Future[T] = loop.create_future()

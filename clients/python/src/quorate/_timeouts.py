@@ -1,7 +1,5 @@
 """Gives single calls a timeout of their own."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from .aio import AsyncClient

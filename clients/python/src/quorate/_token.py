@@ -3,8 +3,6 @@
 The heartbeat process runs this file, too: it imports nothing of the package but `_background`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from contextlib import suppress

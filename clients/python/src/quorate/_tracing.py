@@ -1,7 +1,5 @@
 """What an `App` requires of a tracing library, and what the integrations share."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager
 from typing import Any, Protocol

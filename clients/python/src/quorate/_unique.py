@@ -1,7 +1,5 @@
 """The key of a job with `unique=True`. The TypeScript client makes the same key of the same payload."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """The server's checks of a new job, for code that can't ask a server. Tests compare the two."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

@@ -1,7 +1,5 @@
 """One run of a workflow: its steps with their retries and saved errors, and an end that waits for all branches."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import json

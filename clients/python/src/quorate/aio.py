@@ -1,7 +1,5 @@
 """The client for asyncio."""
 
-from __future__ import annotations
-
 import asyncio
 import builtins
 import json
@@ -195,7 +193,7 @@ class AsyncClient:
         return options | {"tags": tags | dict(options.get("tags") or {})} if tags else options
 
     @contextmanager
-    def _send_spans(self, options: Mapping[str, Any]) -> Iterator[list[Callable[[str, Any], object]]]:
+    def _send_spans(self, options: Mapping[str, Any]) -> Iterator[builtins.list[Callable[[str, Any], object]]]:
         """Surround an add with a span of each tracer, and provide the functions that set their attributes."""
         with ExitStack() as stack:
             queue, kind = options.get("queue") or "default", options.get("type") or "default"
@@ -235,7 +233,7 @@ class AsyncClient:
 
     async def add_all(
         self, payloads: Iterable[Any], *, progress: bool = False, **options: Unpack[JobOptions]
-    ) -> list[AsyncAdded]:
+    ) -> builtins.list[AsyncAdded]:
         """Add a job for each payload, with the same options, and show a bar if asked to. One that fails stops the rest."""
         added: list[AsyncAdded] = []
         items: list[bytes] = []
@@ -314,7 +312,7 @@ class AsyncClient:
                 cause = f" ({failures.last})" if failures.last else ""
                 raise TimeoutError(f"job {id} is still {raw['state']} after {waited:g} s{cause}; see `queue why {id}`")
 
-    async def wait_all(self, jobs: Iterable[AsyncAdded | str], *, progress: bool = False) -> list[Job]:
+    async def wait_all(self, jobs: Iterable[AsyncAdded | str], *, progress: bool = False) -> builtins.list[Job]:
         """Return all these jobs once they have ended, in their order, and show a bar if asked to."""
         ids = [job if isinstance(job, str) else job.id for job in jobs]
         with ProgressBar("done", ids if progress else None) as bar:
@@ -334,7 +332,7 @@ class AsyncClient:
                 raise errors.exceptions[0] from None
         return [task.result() for task in waiting]
 
-    async def why(self, id: str) -> list[str]:
+    async def why(self, id: str) -> builtins.list[str]:
         """Return what keeps a job from a worker, in words."""
         return [reason["text"] for reason in (await self._request("GET", f"/work/why/{quote(id, safe='')}"))["reasons"]]
 
@@ -392,7 +390,7 @@ class AsyncClient:
         path = f"/work/logs/{quote(id, safe='')}"
         return await read_output(lambda query: self._request("GET", f"{path}?{query}"), self._io.sleep, tail, last=last)
 
-    async def delete_logs(self, id: str) -> list[str]:
+    async def delete_logs(self, id: str) -> builtins.list[str]:
         """Delete a job's output. Returns the servers that didn't respond, and may still have it."""
         return list((await self._request("DELETE", f"/work/logs/{quote(id, safe='')}"))["unreachable"])
 
@@ -404,7 +402,7 @@ class AsyncClient:
         """Return how many jobs meet the conditions."""
         return int((await self._request("GET", f"/work/count?{as_query(filter)}"))["count"])
 
-    async def errors(self, **filter: Unpack[JobFilter]) -> list[ErrorGroup]:
+    async def errors(self, **filter: Unpack[JobFilter]) -> builtins.list[ErrorGroup]:
         """Return what jobs failed with, up to 100 different errors, those of the most jobs first."""
         return [ErrorGroup.of(it) for it in (await self._request("GET", f"/work/errors?{as_query(filter)}"))["errors"]]
 
@@ -451,7 +449,7 @@ class AsyncClient:
         body = as_schedule(payload, options) | {"request_id": new_id()}
         return Schedule.of((await self._request("PUT", path(name), body))["schedule"])
 
-    async def schedules(self) -> list[Schedule]:
+    async def schedules(self) -> builtins.list[Schedule]:
         """Return all schedules, by name."""
         response = await self._request("GET", "/schedules")
         found = response["schedules"]
@@ -491,7 +489,7 @@ class AsyncClient:
         wait: Seconds = 0,
         lease: Seconds | None = None,
         **ability: Unpack[Ability],
-    ) -> list[AsyncClaimed]:
+    ) -> builtins.list[AsyncClaimed]:
         """Claim up to `max` jobs (default: 1), strictly in the order of `queues`; of all that are not private if none is named.
 
         Waits up to `wait` for the first of them. Their leases are kept until they are ended, or this client is gone.
@@ -501,11 +499,11 @@ class AsyncClient:
         items = await self._claim(body, min(milliseconds("wait", wait) / 1000, _WAIT_MAX))
         return await self._with_results(self._hold(body, items))
 
-    async def _claim(self, body: dict[str, Any], waits: float) -> list[dict[str, Any]]:
+    async def _claim(self, body: dict[str, Any], waits: float) -> builtins.list[dict[str, Any]]:
         """Return the jobs that a claim gets within that many seconds."""
         try:
             response = await self.call("POST", "/work/claim_batch", body | {"wait_ms": round(waits * 1000)}, waits=waits)
-        except (asyncio.CancelledError, KeyboardInterrupt, SystemExit):
+        except asyncio.CancelledError, KeyboardInterrupt, SystemExit:
             # The server may have granted something just now, and nobody would end it.
             await self._io.finish(self._release_claim(body))
             raise
@@ -513,12 +511,12 @@ class AsyncClient:
 
     async def _end_and_claim(
         self, job: AsyncClaimed, result: StoredResult, error: BaseException | None, claim: dict[str, Any]
-    ) -> list[dict[str, Any]]:
+    ) -> builtins.list[dict[str, Any]]:
         """End a job, and claim the next one in the same request. Returns no job if none waits."""
         path, end = job._as_end(result, error)
         try:
             response = await self.call("POST", path, {**end, "next": claim})
-        except (asyncio.CancelledError, KeyboardInterrupt, SystemExit):
+        except asyncio.CancelledError, KeyboardInterrupt, SystemExit:
             await self._io.finish(self._release_claim(claim | {"max": 1}))
             raise
         job._settle(response)
@@ -542,14 +540,14 @@ class AsyncClient:
         body |= {} if lease is None else {"lease_ms": milliseconds("lease", lease)}
         return body | ability
 
-    def _hold(self, asked: Mapping[str, Any], items: Iterable[Mapping[str, Any]]) -> list[AsyncClaimed]:
+    def _hold(self, asked: Mapping[str, Any], items: Iterable[Mapping[str, Any]]) -> builtins.list[AsyncClaimed]:
         """Return the jobs of a claim, and have their leases kept."""
         if claimed := self._handles(asked, items, leases := self._leases.get()):
             now = monotonic()
             leases.hold([((it.id, it.token, it._raw["lease_expires_in_ms"] / 1000, now), it._lose) for it in claimed])
         return claimed
 
-    async def _with_results(self, jobs: list[AsyncClaimed]) -> list[AsyncClaimed]:
+    async def _with_results(self, jobs: builtins.list[AsyncClaimed]) -> builtins.list[AsyncClaimed]:
         """Read the omitted results of the jobs' dependencies. A blocking client reads them when it is asked for them."""
         try:
             for job in () if isinstance(self._io, BlockingIO) else jobs:
@@ -559,7 +557,9 @@ class AsyncClient:
             raise
         return jobs
 
-    def _handles(self, asked: Mapping[str, Any], items: Iterable[Mapping[str, Any]], leases: Leases) -> list[AsyncClaimed]:
+    def _handles(
+        self, asked: Mapping[str, Any], items: Iterable[Mapping[str, Any]], leases: Leases
+    ) -> builtins.list[AsyncClaimed]:
         # A job that depends on none comes without the field.
         known: dict[str, Any] = {"dependencies": []} if asked.get("dependencies") else {}
         claimed = [AsyncClaimed(self, {**known, **raw}) for raw in items if not raw.get("lost")]
@@ -611,7 +611,7 @@ class AsyncClient:
         claimed[0]._is_scoped = True
         return claimed[0]
 
-    async def _pages(self, path: str, key: str, *query: str, limit: int | None = None) -> list[dict[str, Any]]:
+    async def _pages(self, path: str, key: str, *query: str, limit: int | None = None) -> builtins.list[dict[str, Any]]:
         """Return the entries of a paginated list."""
         found: list[dict[str, Any]] = []
         after = ""
@@ -624,7 +624,7 @@ class AsyncClient:
             after = f"after={quote(str(response['next']), safe='')}"
         return found
 
-    async def queues(self) -> list[Queue]:
+    async def queues(self) -> builtins.list[Queue]:
         """Return all queues, by name."""
         return [Queue.of(it) for it in await self._pages("/queues", "queues")]
 

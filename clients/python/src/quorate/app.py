@@ -1,7 +1,5 @@
 """Functions whose calls are jobs."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import inspect
@@ -16,7 +14,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import asdict
 from importlib import import_module
 from inspect import Parameter
-from typing import Any, Generic, ParamSpec, Protocol, Self, TypeVar, Unpack, cast, overload
+from typing import Any, Protocol, Self, Unpack, cast, overload
 
 from . import _testing
 from ._child_items import PARENT_TAG
@@ -49,13 +47,6 @@ from .jobs import Ability, Job, JobOptions, Seconds, check_ability, merged_optio
 from .schedules import ScheduleOptions
 from .worker import QUEUES_MAX, TYPES_MAX, Worker, is_coroutine_function, refuse_generator
 
-P = ParamSpec("P")
-#: What a task's job produces, and what a plain call returns: the same, or the coroutine of an `async` function.
-R = TypeVar("R")
-C = TypeVar("C")
-H = TypeVar("H", bound=WorkerHook)
-F = TypeVar("F", bound=Callable[[Job, BaseException], object])
-
 #: The longest delay of a job without a task, s, and for how many missing tasks the releases are counted.
 _UNKNOWN_DELAY_MAX, _UNKNOWN_TYPES_MAX = 60, 1000
 #: How long an `async` failure hook is awaited, and after how long an event loop counts as blocked, s.
@@ -66,7 +57,7 @@ _WORKER_OPTIONS = ("queues", "exclude_queues", "concurrency", "drain", "burst", 
 _ADD_INSTEAD = "call its `add` instead; in a test, do so within `with app.inline():`"
 
 
-class AddedTask(Added, Generic[R]):
+class AddedTask[R](Added):
     """A call that was added as a job."""
 
     def __init__(self, added: AsyncAdded, values: ValueCodec) -> None:
@@ -83,7 +74,7 @@ class AddedTask(Added, Generic[R]):
         return cast(R, self._values.load(super().result(timeout)))
 
 
-class AsyncAddedTask(AsyncAdded, Generic[R]):
+class AsyncAddedTask[R](AsyncAdded):
     """A call that was added as a job, for asyncio."""
 
     def __init__(self, added: AsyncAdded, values: ValueCodec) -> None:
@@ -117,10 +108,11 @@ class AsyncAddedTask(AsyncAdded, Generic[R]):
         "name": "`task.type`",
     }
 )
-class Task(Generic[P, R, C]):
+class Task[**P, R, C]:
     """A function of an `App`. Calling it calls the function; `add` has a worker do so.
 
     The job's payload is a JSON object with the arguments by name, so that other languages can add such jobs, and read them.
+    `R` is what its job produces, and `C` what a plain call returns: the same, or the coroutine of an `async` function.
     """
 
     def __init__(
@@ -378,9 +370,9 @@ def _wait_for(job: AsyncClaimed, begun: Awaitable[Any]) -> Any:
 
 class _TaskDecorator(Protocol):
     @overload
-    def __call__(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R, Coroutine[Any, Any, R]]: ...
+    def __call__[**P, R](self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R, Coroutine[Any, Any, R]]: ...
     @overload
-    def __call__(self, function: Callable[P, R], /) -> Task[P, R, R]: ...
+    def __call__[**P, R](self, function: Callable[P, R], /) -> Task[P, R, R]: ...
 
 
 @points_to(
@@ -498,9 +490,9 @@ class App:
         return await client._add_traced(job["payload"], _without_payload(job), self._tagged)
 
     @overload
-    def task(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R, Coroutine[Any, Any, R]]: ...
+    def task[**P, R](self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R, Coroutine[Any, Any, R]]: ...
     @overload
-    def task(self, function: Callable[P, R], /) -> Task[P, R, R]: ...
+    def task[**P, R](self, function: Callable[P, R], /) -> Task[P, R, R]: ...
     @overload
     def task(
         self, /, *, workflow: bool = False, changed: Sequence[str] = (), strict: bool = True, **options: Unpack[ScheduleOptions]
@@ -579,24 +571,24 @@ class App:
         self._tags.add(hook, self._module_load())
         return hook
 
-    def on_start(self, hook: H) -> H:
+    def on_start[H: WorkerHook](self, hook: H) -> H:
         """Call a plain or `async` function in each worker process before its first claim. An error ends the worker."""
         refuse_generator(hook)
         self._on_start.add(hook, self._module_load())
         return hook
 
-    def on_stop(self, hook: H) -> H:
+    def on_stop[H: WorkerHook](self, hook: H) -> H:
         """Call a plain or `async` function in each worker process after its last job. An error is logged."""
         refuse_generator(hook)
         self._on_stop.add(hook, self._module_load())
         return hook
 
-    def on_failure(self, hook: F) -> F:
+    def on_failure[F: Callable[[Job, BaseException], object]](self, hook: F) -> F:
         """Call a plain or `async` function with the job and the exception when a job fails and won't be retried."""
         refuse_generator(hook)
         try:
             with suppress(ValueError):  # A builtin may have no signature.
-                inspect.signature(hook, follow_wrapped=False).bind(None, None)
+                signature_of(hook, follow_wrapped=False).bind(None, None)
         except TypeError as error:
             raise TypeError(f"an on_failure hook must take `(job, error)`: {error}") from None
         self._on_failure.add(hook, self._module_load())

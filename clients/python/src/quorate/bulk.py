@@ -1,7 +1,5 @@
 """Which of the jobs are meant, what to change of them, and what they failed with."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime

@@ -1,15 +1,10 @@
 """Child jobs as they are described, and as they have ended."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
-from typing import Any, Generic, Literal, ParamSpec, Protocol, TypeVar, cast
+from typing import Any, Literal, Protocol, cast
 
 from ._base_errors import ResultOmitted
-
-P = ParamSpec("P")
-R_co = TypeVar("R_co", covariant=True)
 
 ChildState = Literal["unfinished", "completed", "failed", "cancelled", "expired"]
 
@@ -19,7 +14,7 @@ class _Loader(Protocol):
         """Return the value that some JSON means."""
 
 
-class JobDescription(dict[str, Any], Generic[R_co]):
+class JobDescription[R](dict[str, Any]):
     """What `task.job(…)` returns: a job's `payload` and options. It also knows the type of the job's result."""
 
     _codec: _Loader | None = None
@@ -29,10 +24,10 @@ class JobDescription(dict[str, Any], Generic[R_co]):
         return dict, (dict(self),)
 
 
-class DescribesJobs(Protocol[P, R_co]):
+class DescribesJobs[**P, R](Protocol):
     """A task of an `App` or of Django."""
 
-    def job(self, /, *args: P.args, **kwargs: P.kwargs) -> JobDescription[R_co]:
+    def job(self, /, *args: P.args, **kwargs: P.kwargs) -> JobDescription[R]:
         """Describe a call."""
 
 
@@ -60,7 +55,7 @@ class Counts:
 
 
 @dataclass(frozen=True)
-class Outcome(Generic[R_co]):
+class Outcome[R]:
     """What has become of one child."""
 
     #: The position of its item, from 0.
@@ -81,8 +76,8 @@ class Outcome(Generic[R_co]):
         return self.omitted_reason is not None
 
     @property
-    def result(self) -> R_co:
+    def result(self) -> R:
         """What the child returned; `None` unless it completed. Raises `ResultOmitted` if the result is omitted."""
         if self.omitted:
             raise ResultOmitted(self.omitted_reason)
-        return cast(R_co, self._result if self._codec is None else self._codec.load(self._result))
+        return cast(R, self._result if self._codec is None else self._codec.load(self._result))

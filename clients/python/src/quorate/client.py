@@ -1,14 +1,12 @@
 """The client for programs that wait."""
 
-from __future__ import annotations
-
 import builtins
 import os
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from functools import cached_property, partial
 from types import TracebackType
-from typing import Any, Literal, NoReturn, ParamSpec, Self, TypeVar, Unpack, cast, overload
+from typing import Any, Literal, NoReturn, Self, Unpack, cast, overload
 
 from ._child_batches import AsyncBatch
 from ._child_outcomes import Children, blocking
@@ -26,9 +24,6 @@ from .jobs import Ability, Dependency, Job, JobOptions, Seconds
 from .queues import Queue, QueueSettings
 from .saved import Message, Saved
 from .schedules import Schedule, ScheduleOptions
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 @points_to_handle
@@ -144,7 +139,7 @@ class Claimed:
         """Add a line to the job's output, which `queue logs` shows. It is sent in the background."""
         self._claimed.log(text)
 
-    def step(self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+    def step[**P, T](self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """In a workflow, call a function and save its result. Later runs get that result without the call.
 
         The return annotation converts the result, as for a task. If the worker dies before the save, the function runs again.
@@ -170,7 +165,7 @@ class Claimed:
     @overload
     def last_checkpoint(self) -> Any: ...
     @overload
-    def last_checkpoint(self, *, type: builtins.type[T]) -> T | None: ...
+    def last_checkpoint[T](self, *, type: builtins.type[T]) -> T | None: ...
     def last_checkpoint(self, *, type: Any = None) -> Any:
         """Return the last checkpoint, as JSON or converted to `type`; `None` if there is none."""
         return run(self._claimed.last_checkpoint(type=type))
@@ -193,7 +188,7 @@ class Claimed:
         self, name: str, topics: str | Sequence[str], timeout: Seconds | None = None, *, close: bool = False
     ) -> Message[Any]: ...
     @overload
-    def receive(
+    def receive[T](
         self,
         name: str,
         topics: str | Sequence[str],
@@ -213,9 +208,9 @@ class Claimed:
         return run(self._claimed.receive(name, topics, timeout, close=close, type=type))
 
     @overload
-    def call(self, name: str, task: DescribesJobs[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T: ...
+    def call[**P, T](self, name: str, task: DescribesJobs[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T: ...
     @overload
-    def call(self, name: str, job: JobDescription[T], /) -> T: ...
+    def call[T](self, name: str, job: JobDescription[T], /) -> T: ...
     @overload
     def call(self, name: str, job: Mapping[str, Any], /) -> Any: ...
     def call(self, name: str, task: Any, /, *args: Any, **kwargs: Any) -> Any:
@@ -226,7 +221,7 @@ class Claimed:
         return run(self._claimed.call(name, task, *args, **kwargs))
 
     @overload
-    def gather(
+    def gather[T](
         self, name: str, jobs: Iterable[JobDescription[T]], timeout: Seconds | None = None, *, allow_failures: bool = False
     ) -> Children[T]: ...
     @overload
@@ -328,7 +323,9 @@ class Client:
         """Add a job. `payload` is any JSON of up to 1 MiB."""
         return Added(run(self._client.add(payload, **options)))
 
-    def add_all(self, payloads: Iterable[Any], *, progress: bool = False, **options: Unpack[JobOptions]) -> list[Added]:
+    def add_all(
+        self, payloads: Iterable[Any], *, progress: bool = False, **options: Unpack[JobOptions]
+    ) -> builtins.list[Added]:
         """Add a job for each payload, with the same options, and show a bar if asked to. One that fails stops the rest."""
         return [Added(it) for it in run(self._client.add_all(payloads, progress=progress, **options))]
 
@@ -351,13 +348,13 @@ class Client:
         """Return a job once it has ended. Raises `TimeoutError` when it has not by then."""
         return run(self._client.wait(id, timeout))
 
-    def wait_all(self, jobs: Iterable[Added | str], *, progress: bool = False) -> list[Job]:
+    def wait_all(self, jobs: Iterable[Added | str], *, progress: bool = False) -> builtins.list[Job]:
         """Return all these jobs once they have ended, in their order, and show a bar if asked to."""
         ids = [job if isinstance(job, str) else job.id for job in jobs]
         # Many calls that wait at a time: an event loop for the length of this one does that best, in a thread of its own.
         return in_a_loop(lambda: self._client._for_event_loop().wait_all(ids, progress=progress))
 
-    def why(self, id: str) -> list[str]:
+    def why(self, id: str) -> builtins.list[str]:
         """Return what keeps a job from a worker, in words."""
         return run(self._client.why(id))
 
@@ -406,7 +403,7 @@ class Client:
         """Return a job's output: of all attempts or the `last`, whole or its last `tail` lines. Raises `NotFound`."""
         return run(self._client.logs(id, tail=tail, last=last))
 
-    def delete_logs(self, id: str) -> list[str]:
+    def delete_logs(self, id: str) -> builtins.list[str]:
         """Delete a job's output. Returns the servers that didn't respond, and may still have it."""
         return run(self._client.delete_logs(id))
 
@@ -418,7 +415,7 @@ class Client:
         """Return how many jobs meet the conditions."""
         return run(self._client.count(**filter))
 
-    def errors(self, **filter: Unpack[JobFilter]) -> list[ErrorGroup]:
+    def errors(self, **filter: Unpack[JobFilter]) -> builtins.list[ErrorGroup]:
         """Return what jobs failed with, up to 100 different errors, those of the most jobs first."""
         return run(self._client.errors(**filter))
 
@@ -449,7 +446,7 @@ class Client:
         """Have jobs added at certain times, from now on as this says: `set_schedule("report", cron="0 3 * * *")`."""
         return run(self._client.set_schedule(name, payload, **options))
 
-    def schedules(self) -> list[Schedule]:
+    def schedules(self) -> builtins.list[Schedule]:
         """Return all schedules, by name."""
         return run(self._client.schedules())
 
@@ -481,7 +478,7 @@ class Client:
         wait: Seconds = 0,
         lease: Seconds | None = None,
         **ability: Unpack[Ability],
-    ) -> list[Claimed]:
+    ) -> builtins.list[Claimed]:
         """Claim up to `max` jobs (default: 1), strictly in the order of `queues`; of all that are not private if none is named.
 
         Waits up to `wait` for the first of them. Their leases are kept until they are ended, or this client is gone.
@@ -506,7 +503,7 @@ class Client:
                 job._leave()
                 raise
 
-    def queues(self) -> list[Queue]:
+    def queues(self) -> builtins.list[Queue]:
         """Return all queues, by name."""
         return run(self._client.queues())
 

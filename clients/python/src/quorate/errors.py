@@ -1,7 +1,5 @@
 """What a call fails with."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

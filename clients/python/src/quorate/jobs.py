@@ -1,7 +1,5 @@
 """Jobs as they are added, and as they stand."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """OpenTelemetry for tasks. Requires the package `opentelemetry-api`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any

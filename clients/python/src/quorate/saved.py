@@ -1,19 +1,15 @@
 """What a job has saved in order to resume."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, Generic, Literal, TypeVar
-
-T = TypeVar("T")
+from typing import Any, Literal
 
 #: A receive with its message is `signalled`. A sleep that has lasted its time is `timed_out`.
 WaitStatus = Literal["waiting", "signalled", "timed_out"]
 
 
 @dataclass(frozen=True)
-class Message(Generic[T]):
+class Message[T]:
     """What `job.receive` returns."""
 
     topic: str

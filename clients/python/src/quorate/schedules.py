@@ -1,7 +1,5 @@
 """Schedules: jobs that come again and again."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """Sentry for tasks. Requires the package `sentry-sdk`, version 2 or 3."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """A function that works on the jobs of a queue."""
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import functools
@@ -752,7 +750,7 @@ class _WorkerRun:
                 return False  # Others ended at the same time. One claim gets the next jobs for all of them.
             claim = self._client._as_claim(self._worker._queues, **self._worker._claims)
             await self._take(claim | {"max": 1}, lambda: self._client._end_and_claim(job, result, error, claim))
-        except (QuorateError, TypeError, ValueError, RecursionError):
+        except QuorateError, TypeError, ValueError, RecursionError:
             return False
         finally:
             self._is_claiming = False

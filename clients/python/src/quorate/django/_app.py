@@ -1,7 +1,5 @@
 """The `App` behind a backend, which runs Django's tasks."""
 
-from __future__ import annotations
-
 import logging
 from collections import defaultdict
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Runs one attempt of a Django task, and sends Django's signals."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

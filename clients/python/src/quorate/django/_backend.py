@@ -1,7 +1,5 @@
 """Enqueues Django's tasks, and reads their results."""
 
-from __future__ import annotations
-
 import sys
 import traceback
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """The system check for the setting `TASKS`."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Converts Django's tasks to jobs, and jobs to Django's results."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re
@@ -49,7 +47,7 @@ def stored_return_value(task: Any, value: Any) -> StoredResult:
     """Convert a task's return value by Django's rules, or omit it."""
     try:
         return stored(_normalize(task, value))
-    except (TypeError, ValueError, RecursionError):
+    except TypeError, ValueError, RecursionError:
         return unstorable(value)
 
 

@@ -1,7 +1,5 @@
 """The class of a backend's task results, whose `return_value` raises if the job's result is omitted."""
 
-from __future__ import annotations
-
 from functools import cache
 from importlib import import_module
 from typing import Any

@@ -1,7 +1,5 @@
 """Reads a backend's entry of the setting `TASKS`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The class of a backend's tasks, which accepts job options: `@task(max_attempts=1)`."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, fields
 from functools import cache
 from importlib import import_module

@@ -1,7 +1,5 @@
 """The entry for `INSTALLED_APPS`."""
 
-from __future__ import annotations
-
 from django.apps import AppConfig
 from django.core import checks
 

@@ -1,7 +1,5 @@
 """The entry for `INSTALLED_APPS`."""
 
-from __future__ import annotations
-
 from .. import apps
 
 

@@ -1,7 +1,5 @@
 """The command `manage.py quorate_worker`."""
 
-from __future__ import annotations
-
 import os
 from argparse import SUPPRESS, ArgumentParser
 from typing import Any

@@ -1,7 +1,5 @@
 """Creates the table of `queue outbox schema`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from django.db import migrations

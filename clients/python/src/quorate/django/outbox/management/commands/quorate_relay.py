@@ -1,7 +1,5 @@
 """The command `manage.py quorate_relay`."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil
