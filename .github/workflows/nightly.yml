@@ -40,7 +40,7 @@ jobs:
     timeout-minutes: 355
     # The checks install Debian packages, and create namespaces, mounts and control groups.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --cgroupns=host
     steps:
       - uses: actions/checkout@v5
@@ -52,7 +52,13 @@ jobs:
       # Firefox refuses to run as root in another user's home.
       - run: chown root "$HOME"
       - uses: actions/setup-node@v5
-        with: {node-version: 22}
+        with: {node-version: 26}
+      - uses: actions/setup-python@v6
+        with: {python-version-file: .python-version}
+      - uses: actions/setup-go@v6
+        with: {go-version-file: clients/go/go.mod, cache: false}
+      - uses: actions/setup-java@v5
+        with: {distribution: temurin, java-version: 25}
       # For cargo-deny and cargo-nextest.
       - uses: mamba-org/setup-micromamba@v2
         with: {micromamba-binary-path: /usr/local/bin/micromamba, init-shell: none}

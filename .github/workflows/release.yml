@@ -22,11 +22,11 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
     env:
-      RUSTUP_TOOLCHAIN: "1.95"
+      RUSTUP_TOOLCHAIN: "1.100"
     steps:
       - uses: actions/checkout@v5
         with: {persist-credentials: false}
-      - run: rustup toolchain install 1.95 --profile minimal --target ${{ matrix.target }}
+      - run: rustup toolchain install 1.100 --profile minimal --target ${{ matrix.target }}
       - run: packaging/build ${{ matrix.target }}
       # The test of the empty root makes a user namespace.
       - if: runner.os == 'Linux'
@@ -67,10 +67,10 @@ jobs:
         uses: pypa/gh-action-pypi-publish@release/v1
         with: {packages-dir: target/release-files/pypi, skip-existing: true}
 
-      # Trusted publishing needs npm 11.5.1, which Node 24 includes, and a package that names this repository.
+      # Trusted publishing needs npm 11.5.1, which Node.js 26 includes, and a package that names this repository.
       - if: matrix.place == 'npm'
         uses: actions/setup-node@v5
-        with: {node-version: 24, check-latest: true}
+        with: {node-version: 26}
       - if: matrix.place == 'npm'
         working-directory: target/release-files/npm
         run: |

@@ -133,7 +133,7 @@ impl Writer<'_> {
     fn is_allowed(&self, job: &RemovedJob) -> bool {
         let bytes = FILES_PER_RECORDS * (RECORD_BYTES + job.job.content_bytes() as u64);
         let take = |allowed: u64| allowed.checked_sub(bytes);
-        self.shared.allowed_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
+        self.shared.allowed_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
     }
 
     /// Evicts the oldest jobs while there are too many.

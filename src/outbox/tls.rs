@@ -143,7 +143,7 @@ impl ServerCertVerifier for Verifier {
         let Some(roots) = &self.roots else { return Ok(ServerCertVerified::assertion()) };
         // OpenSSL marks a self-signed certificate as a CA, and rustls rejects those as leaves.
         if roots.contains(leaf) {
-            let end = decode(leaf)?.tbs_certificate.validity.not_after;
+            let end = decode(leaf)?.tbs_certificate().validity().not_after;
             if end.to_unix_duration().as_secs() < now.as_secs() {
                 return Err(CertificateError::Expired.into());
             }
@@ -182,7 +182,7 @@ impl ServerCertVerifier for Verifier {
         crypto::verify_tls13_signature(message, leaf, signature, &self.algorithms).or_else(
             |error| {
                 // `openssl x509 -req` creates X.509 v1 certificates, which rustls doesn't parse.
-                let key = decode(leaf)?.tbs_certificate.subject_public_key_info.to_der();
+                let key = decode(leaf)?.tbs_certificate().subject_public_key_info().to_der();
                 let key = key.map_err(|_| error)?.into();
                 crypto::verify_tls13_signature_with_raw_key(
                     message,

@@ -2,7 +2,6 @@
 
 // These tests need `/proc` and the tools of GNU.
 #![cfg(target_os = "linux")]
-#![expect(clippy::unwrap_used, reason = "whatever a test's own code cannot do fails the test")]
 
 mod access;
 mod admin;

@@ -1,7 +1,5 @@
 //! A cluster that was founded with a key: who gets in, and with which rights.
 
-#![expect(clippy::unwrap_used, reason = "these functions are parts of tests")]
-
 use std::{
     fs,
     io::{BufReader, ErrorKind, Read, Write},

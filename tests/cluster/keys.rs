@@ -1,7 +1,5 @@
 //! The secrets of a closed cluster change: its key, its tokens, the key of its gossip, and a certificate for browsers.
 
-#![expect(clippy::unwrap_used, reason = "these functions are parts of tests")]
-
 use std::{fs, path::Path, process::Command, sync::Arc};
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, date_time_ymd};

@@ -1,7 +1,5 @@
 //! Servers that come back with less data than they had, or at other addresses.
 
-#![expect(clippy::unwrap_used, reason = "these functions are parts of tests")]
-
 use std::{
     collections::BTreeMap,
     fs,

@@ -1,8 +1,6 @@
 //! The HTTP contract, over real sockets with one or three nodes: each call, each row of the error table, and hostile
 //! or careless clients.
 
-#![expect(clippy::unwrap_used, reason = "a test's helper fails its test")]
-
 mod access;
 mod add;
 mod admin;

@@ -57,7 +57,6 @@ impl Scrape {
     }
 }
 
-#[expect(clippy::float_cmp, reason = "counts are whole")]
 fn assert_counts(scrape: &Scrape, expected: &[(&str, f64)]) {
     for (series, value) in expected {
         assert_eq!(scrape.value(series), *value, "{series}");

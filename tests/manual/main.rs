@@ -9,7 +9,6 @@
 
 // These tests need many loopback addresses and the tools of GNU.
 #![cfg(target_os = "linux")]
-#![expect(clippy::unwrap_used, reason = "whatever a test's own code cannot do fails the test")]
 
 mod api;
 mod cluster;

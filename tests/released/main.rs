@@ -15,7 +15,6 @@
 
 // These tests need the tools of GNU, and their recordings are of Linux.
 #![cfg(target_os = "linux")]
-#![expect(clippy::unwrap_used, reason = "whatever a test's own code cannot do fails the test")]
 
 mod clocks;
 mod compare;

@@ -457,7 +457,7 @@ impl Transport {
         hedge_signal: &Notify,
     ) -> Infallible {
         if self.servers.is_one() || sending.bytes() > SENT_TWICE_BYTES_MAX {
-            return pending().await;
+            pending::<()>().await;
         }
         self.servers.wait_until_hedge_due(server_index, sending.last_progress(), quiet).await;
         hedge_signal.notify_one();

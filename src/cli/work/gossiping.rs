@@ -249,7 +249,7 @@ async fn keys_of_servers(client: &Client) -> Option<Keyring> {
 /// Follows the servers' keys. A worker with a key file keeps the keys of that file.
 async fn renew_keys(client: &Client, gossip: &Gossip, settings: &GossipSettings) -> Infallible {
     if settings.keyring.is_some() || gossip.keyring().is_none() {
-        return pending().await;
+        pending::<()>().await;
     }
     loop {
         sleep(RENEW_EVERY).await;

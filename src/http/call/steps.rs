@@ -5,6 +5,7 @@
 //! repeat continues an unfinished call, and gets the response of a finished one. A call that fits one entry is a single
 //! operation.
 
+use data_encoding::HEXLOWER;
 use sha2::{Digest as _, Sha256};
 
 use super::request::Call;
@@ -77,7 +78,8 @@ impl<'call> MultiEntryCall<'call> {
     ) -> Result<Self, ApiError> {
         let request_id = call.request_id(named)?;
         let hash = Sha256::new_with_prefix(format!("{request_id} ")).chain_update(asked).finalize();
-        let prefix = RequestId::parse(&format!("step:{hash:.32x}:")).expect("it is a name");
+        let digits = HEXLOWER.encode(&hash[..16]);
+        let prefix = RequestId::parse(&format!("step:{digits}:")).expect("it is a name");
         Ok(Self { call, request_id, prefix, done: Vec::new() })
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use data_encoding::BASE64;
+use data_encoding::{BASE64, HEXLOWER};
 use md5::{Digest as _, Md5};
 use serde::Serialize;
 
@@ -144,7 +144,7 @@ impl Attributes {
             md5.update([kind]);
             framed(&mut md5, &bytes);
         }
-        (!self.is_empty()).then(|| format!("{:x}", md5.finalize()))
+        (!self.is_empty()).then(|| HEXLOWER.encode(&md5.finalize()))
     }
 
     /// Adds the attributes to a job's tags, with `prefix` before their names.
@@ -200,5 +200,5 @@ pub(super) fn is_allowed(text: &str) -> bool {
 
 /// The MD5 of a message's body.
 pub(super) fn md5(body: &str) -> String {
-    format!("{:x}", Md5::digest(body))
+    HEXLOWER.encode(&Md5::digest(body))
 }

@@ -6,6 +6,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use data_encoding::HEXLOWER;
 use serde::Serialize;
 use sha2::{Digest as _, Sha256};
 
@@ -243,7 +244,7 @@ impl Message {
         ]);
         let id = JobId::parse(&id).expect("a UUID is a name");
         let key = queue.is_fifo().then(|| {
-            let once = deduplication.get_or_insert_with(|| format!("{:x}", Sha256::digest(&body)));
+            let once = deduplication.get_or_insert_with(|| HEXLOWER.encode(&Sha256::digest(&body)));
             let scope =
                 group.as_deref().filter(|_| queue.text("DeduplicationScope") == "messageGroup");
             hash(&[queue.notes.get(SINCE).unwrap_or_default(), scope.unwrap_or_default(), once])

@@ -115,41 +115,71 @@ const fn is_plain(byte: u8) -> bool {
 
 name!(
     /// A job's id and idempotency key, `work_id` in the API.
-    JobId, 128, "A-Z a-z 0-9 . _ : -", |byte| is_plain(byte) || byte == b':'
+    JobId,
+    128,
+    "A-Z a-z 0-9 . _ : -",
+    |byte| is_plain(byte) || byte == b':'
 );
 name!(
     /// A queue's name. `/` is reserved for namespaces.
-    QueueName, 128, "a-z A-Z 0-9 . _ -", is_plain
+    QueueName,
+    128,
+    "a-z A-Z 0-9 . _ -",
+    is_plain
 );
 name!(
     /// A job's type of work, `work_type` in the API.
-    WorkType, 64, "a-z A-Z 0-9 . _ -", is_plain
+    WorkType,
+    64,
+    "a-z A-Z 0-9 . _ -",
+    is_plain
 );
 name!(
     /// The name of a group of jobs that run one at a time.
-    GroupName, 4096, "any text without ASCII control characters, counted in bytes", |byte| !byte.is_ascii_control()
+    GroupName,
+    4096,
+    "any text without ASCII control characters, counted in bytes",
+    |byte| !byte.is_ascii_control()
 );
 name!(
     /// The name of a share, such as a user, a tenant or a campaign. Jobs of different shares take turns.
-    ShareName, 4096, "any text without ASCII control characters, counted in bytes", |byte| !byte.is_ascii_control()
+    ShareName,
+    4096,
+    "any text without ASCII control characters, counted in bytes",
+    |byte| !byte.is_ascii_control()
 );
 name!(
     /// A schedule's name. Together with the scheduled time, it forms the id of each job.
-    ScheduleName, 100, "a-z A-Z 0-9 . _ -", is_plain
+    ScheduleName,
+    100,
+    "a-z A-Z 0-9 . _ -",
+    is_plain
 );
 name!(
     /// The name of an access token.
-    TokenName, 100, "a-z A-Z 0-9 . _ -", is_plain
+    TokenName,
+    100,
+    "a-z A-Z 0-9 . _ -",
+    is_plain
 );
 name!(
     /// The name of a queue, or of many: `*` stands for any characters.
-    QueuePattern, 128, "a-z A-Z 0-9 . _ - *", |byte| is_plain(byte) || byte == b'*'
+    QueuePattern,
+    128,
+    "a-z A-Z 0-9 . _ - *",
+    |byte| is_plain(byte) || byte == b'*'
 );
 name!(
     /// The id that makes a request safe to repeat. Claims of different workers may use the same id.
-    RequestId, 128, "A-Z a-z 0-9 . _ : -", |byte| is_plain(byte) || byte == b':'
+    RequestId,
+    128,
+    "A-Z a-z 0-9 . _ : -",
+    |byte| is_plain(byte) || byte == b':'
 );
 name!(
     /// The name of a job's step, wait or topic.
-    StepName, 256, "any text without ASCII control characters, counted in bytes", |byte| !byte.is_ascii_control()
+    StepName,
+    256,
+    "any text without ASCII control characters, counted in bytes",
+    |byte| !byte.is_ascii_control()
 );

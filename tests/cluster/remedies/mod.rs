@@ -2,8 +2,6 @@
 //!
 //! The matches below are exhaustive, so a new problem doesn't compile without a scenario, or a reason why its remedy isn't a command.
 
-#![expect(clippy::unwrap_used, reason = "these functions are parts of tests")]
-
 mod auto_join;
 mod data;
 mod jobs;

@@ -140,9 +140,8 @@ fn proxy_to(target: String, allowed: Arc<AtomicUsize>) -> String {
     let address = new_address();
     let listener = TcpListener::bind(&address).unwrap();
     thread::spawn(move || {
-        let take = || {
-            allowed.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1))
-        };
+        let take =
+            || allowed.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
         for caller in listener.incoming().flatten().filter(|_| take().is_ok()) {
             let Ok(server) = TcpStream::connect(&target) else { continue };
             for ends in [[&caller, &server], [&server, &caller]] {

@@ -223,7 +223,7 @@ impl SharedState {
 
 /// Takes the next number, if it is below `allowed`.
 fn take(next: &AtomicUsize, allowed: usize) -> Option<usize> {
-    next.fetch_update(Relaxed, Relaxed, |number| (number < allowed).then_some(number + 1)).ok()
+    next.try_update(Relaxed, Relaxed, |number| (number < allowed).then_some(number + 1)).ok()
 }
 
 /// Returns whether the cluster accepts these settings.
