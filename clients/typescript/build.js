@@ -13,7 +13,7 @@ rmSync("dist", { recursive: true, force: true });
 const { version } = JSON.parse(readFileSync("package.json", "utf8"));
 const common = { bundle: true, write: true, logLevel: "warning", define: { VERSION: JSON.stringify(version) } };
 const node = {
-  ...common, platform: "node", format: "cjs", target: "node20",
+  ...common, platform: "node", format: "cjs", target: "node26",
   alias: { "#platform": "./src/platform/node.ts" },
   inject: ["src/platform/real-timers.ts"],
 };

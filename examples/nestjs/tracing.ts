@@ -1,7 +1,10 @@
 // Sets up OpenTelemetry, before `node:http` is loaded. A real application would export to a collector.
 
+import { context, propagation, trace } from "@opentelemetry/api";
+import { AsyncLocalStorageContextManager } from "@opentelemetry/context-async-hooks";
+import { CompositePropagator, W3CBaggagePropagator, W3CTraceContextPropagator } from "@opentelemetry/core";
 import { HttpInstrumentation } from "@opentelemetry/instrumentation-http";
-import { BatchSpanProcessor, NodeTracerProvider, type SpanExporter } from "@opentelemetry/sdk-trace-node";
+import { BatchSpanProcessor, TracerProvider, type SpanExporter } from "@opentelemetry/sdk-trace";
 
 const printer: SpanExporter = {
   export(spans, done) {
@@ -11,5 +14,7 @@ const printer: SpanExporter = {
   shutdown: () => Promise.resolve(),
 };
 
-new NodeTracerProvider({ spanProcessors: [new BatchSpanProcessor(printer)] }).register();
+context.setGlobalContextManager(new AsyncLocalStorageContextManager());
+propagation.setGlobalPropagator(new CompositePropagator({ propagators: [new W3CTraceContextPropagator(), new W3CBaggagePropagator()] }));
+trace.setGlobalTracerProvider(new TracerProvider({ spanProcessors: [new BatchSpanProcessor({ exporter: printer })] }));
 new HttpInstrumentation().enable();

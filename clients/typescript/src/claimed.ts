@@ -323,7 +323,7 @@ export class Claimed {
   /** Ends the attempt. The job is tried again after its backoff or `retryInMs`, unless `retry` is false. It can pause its share. */
   async fail(error: string, how: Omit<Failure, "error"> = {}): Promise<void> {
     // A worker passes a whole `Failure`.
-    if (!("thrown" in Object(how))) checkOptions(how, { retry: "boolean", retryInMs: "any", pauseShareMs: "any" }, "fail", this.#client.warn);
+    if (!("thrown" in (Object(how) as object))) checkOptions(how, { retry: "boolean", retryInMs: "any", pauseShareMs: "any" }, "fail", this.#client.warn);
     if (this.#interruption) throw this.#interruption;
     if (this.#workflow) await this.#workflow.finish(false);
     const failure = { ...how, error };

@@ -253,7 +253,7 @@ export class Client {
   /** Adds a job for each payload, with the same options. */
   addAll(payloads: Iterable<unknown>, options: Omit<JobOptions, "id"> = {}): Promise<Added[]> {
     const all = Array.from(payloads);
-    if (["name", "data", "opts"].every((key) => key in Object(all[0]))) {
+    if (["name", "data", "opts"].every((key) => key in (Object(all[0]) as object))) {
       warnOnce("addAll takes payloads, so `name` and `opts` have no effect; use `addBatch([{ type, payload, ...options }])`", this.warn);
     }
     return Promise.all(all.map((payload) => this.add(payload, options)));
@@ -293,7 +293,7 @@ export class Client {
   /** All these jobs once they have ended, in their order. `onEnd` receives how many have. */
   async waitAll(jobs: Iterable<string | { id: string }>, onEnd?: (count: number) => void): Promise<Job[]> {
     const ids = idsOf(jobs);
-    if (typeof (onEnd ?? undefined) === "object") throw new TypeError("waitAll takes a callback, not options; for a timeout, use `wait(id, { timeoutMs })`");
+    if (typeof onEnd === "object" && (onEnd as unknown) !== null) throw new TypeError("waitAll takes a callback, not options; for a timeout, use `wait(id, { timeoutMs })`");
     const ended: Job[] = [];
     const ending = new AbortController();
     let [next, count] = [0, 0];

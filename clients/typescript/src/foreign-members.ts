@@ -28,7 +28,7 @@ export function redirectProperties(target: object, owner: string, replacements: 
 /** Throws for BullMQ's `add(name, data, options)`, and warns about Celery's `delay(a, b)`. */
 export function checkAddArguments(options: unknown, extra: unknown, usage: string, warn: WarningHandler | undefined): void {
   // `inputs.map(task.add)` passes an index and the array.
-  if (extra !== undefined && Symbol.iterator in Object(extra)) return;
+  if (extra !== undefined && Symbol.iterator in (Object(extra) as object)) return;
   if (typeof extra === "object" && extra !== null) throw new TypeError(`add takes two arguments, and no job name; use ${usage}`);
   hasSeenIndex ||= options === 0;
   if (typeof options === "number" && options >= DELAY_MIN && !hasSeenIndex) {
@@ -44,7 +44,7 @@ export function checkFirstParameter(type: string, work: (...given: never[]) => u
   if (checkedTasks.has(work)) return;
   checkedTasks.add(work);
   const member = /^[\w\s]*\(?\s*\bjob\b[^]*?\bjob\.(data|updateProgress|attemptsMade)\b/.exec(String(work))?.[1];
-  if (member === undefined || member in Object(input)) return;
+  if (member === undefined || member in (Object(input) as object)) return;
   warnOnce(`the task ${type} reads job.${member}, but its first parameter is the job's data; write \`(data, job) => …\``, warn);
 }
 

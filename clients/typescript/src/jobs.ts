@@ -194,7 +194,7 @@ export function idsOf(jobs: Iterable<string | { id: string }> | { id: string }):
 
 /** Several jobs as `asSent` makes them, each with an id. */
 export function asItems(jobs: Iterable<NewJob>): RawJob[] {
-  if (!(Symbol.iterator in Object(jobs))) throw new TypeError("expected a list of jobs, such as [send.job(input)] or [{ payload, ...options }]");
+  if (!(Symbol.iterator in (Object(jobs) as object))) throw new TypeError("expected a list of jobs, such as [send.job(input)] or [{ payload, ...options }]");
   return Array.from(jobs, ({ payload, ...options }) => ({ work_id: newId(), ...asSent(payload, options) }));
 }
 

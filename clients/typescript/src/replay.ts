@@ -61,7 +61,7 @@ export class Replay {
   constructor(history: WorkflowHistory) {
     this.#positions = new Map(history.order.map(([kind, name], position) => [keyOf({ kind, name }), position]));
     // `inline` doesn't send `children`.
-    const sets = [...history.waits].filter(([, { children, value }]) => ["added", "unfinished"].every((count) => count in Object(children ?? value)));
+    const sets = [...history.waits].filter(([, { children, value }]) => ["added", "unfinished"].every((count) => count in (Object(children ?? value) as object)));
     const steps = [...history.steps.keys(), ...history.errors.keys(), ...history.started].map((name) => ({ kind: "step", name }));
     this.#begun = [...steps, ...sets.map(([name]) => ({ kind: "wait", name }))].map(keyOf);
   }

@@ -97,7 +97,7 @@ export function receiveRequest(name: string, given: unknown, options: ReceiveOpt
 
 export function gatherRequest(name: string, jobs: Iterable<NewJob>, options: GatherOptions, tracer: Tracer | undefined): SetRequest {
   checkKeys("gather", options, ["timeoutMs", "allowFailures"]);
-  if (!(Symbol.iterator in Object(jobs))) throw new TypeError("gather needs a name and a list of jobs: `job.gather(name, [task.job(input), …])`");
+  if (!(Symbol.iterator in (Object(jobs) as object))) throw new TypeError("gather needs a name and a list of jobs: `job.gather(name, [task.job(input), …])`");
   const items = new ChildItems(tracer, "gather");
   for (const job of jobs) items.add(job);
   return { wait: waitRequest(name, options.timeoutMs), items, allowFailures: options.allowFailures };

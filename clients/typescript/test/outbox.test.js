@@ -9,11 +9,11 @@ import { delimiter, join } from "node:path";
 import { after, before, describe, test } from "node:test";
 
 import { trace } from "@opentelemetry/api";
-import { NodeTracerProvider } from "@opentelemetry/sdk-trace-node";
 import pg from "pg";
 import { App } from "quorate";
 import { instrument } from "quorate/otel";
 
+import { registerSdk } from "./otel-sdk.js";
 import { QUEUE_BIN, startClosedServer, until } from "./server.js";
 
 // Debian keeps the server's programs off the PATH.
@@ -64,7 +64,7 @@ describe("with PostgreSQL", { skip: programs === undefined && "PostgreSQL is not
   });
 
   test("both calls keep the payload and the trace", async () => {
-    new NodeTracerProvider().register();
+    registerSdk();
     instrument(app);
     const input = { to: "é\0'\\$1" };
     await trace.getTracer("test").startActiveSpan("request", async (span) => {

@@ -7,10 +7,11 @@ import { createServer } from "node:http";
 import { test } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
 
-import { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from "@opentelemetry/sdk-trace-node";
+import { InMemorySpanExporter, SimpleSpanProcessor } from "@opentelemetry/sdk-trace";
 import { ApiError, App, Claimed, Client, OutcomeUnknown, Refuse, Suspended, Unreachable, WaitTimedOut } from "quorate";
 import { instrument } from "quorate/otel";
 
+import { registerSdk } from "./otel-sdk.js";
 import { startProgram } from "./program.js";
 import { listen, startHeartbeater, until } from "./server.js";
 import { client, server, shareServer } from "./shared.js";
@@ -228,7 +229,7 @@ test("a swallowed suspension throws again, and never completes the job", async (
 
 test("a wait is no error, even if a heartbeat and the next attempt overtake its response", async (context) => {
   const exporter = new InMemorySpanExporter();
-  new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] }).register();
+  registerSdk(new SimpleSpanProcessor({ exporter }));
   const [jobs, unwound] = [[], []];
   const { own, run, warnings, errors } = watched(context, async (_, send) => {
     const response = await send();

@@ -5,11 +5,12 @@ import { join } from "node:path";
 import { after, before, test } from "node:test";
 
 import * as api from "@opentelemetry/api";
-import { BatchSpanProcessor, InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from "@opentelemetry/sdk-trace-node";
+import { BatchSpanProcessor, InMemorySpanExporter, SimpleSpanProcessor } from "@opentelemetry/sdk-trace";
 import { buildSync } from "esbuild";
 import { App, Client, currentJob, Retry } from "quorate";
 import { instrument } from "quorate/otel";
 
+import { registerSdk } from "./otel-sdk.js";
 import { startProgram } from "./program.js";
 import { freePort, startClosedServer, until } from "./server.js";
 
@@ -45,7 +46,7 @@ test("jobs continue the trace of their add, with its state and baggage", { timeo
   const [app, exporter] = [new App(), new InMemorySpanExporter()];
   instrument(app);
   await app.client.add(1, { queue: "before-the-sdk" });
-  new NodeTracerProvider({ spanProcessors: [new BatchSpanProcessor(exporter, { scheduledDelayMillis: 600_000 })] }).register();
+  registerSdk(new BatchSpanProcessor({ exporter, scheduledDelayMillis: 600_000 }));
   const last = app.task("last", () => { worker.stop(); return api.propagation.getActiveBaggage().getEntry("user").value; }, { queue: "b" });
   const first = app.task("first", (_, job) => {
     if (job.attempt < 3) throw job.attempt === 1 ? new Retry("busy") : new RangeError("no");
@@ -70,7 +71,7 @@ test("jobs continue the trace of their add, with its state and baggage", { timeo
 function traced() {
   const [app, exporter] = [new App({ patienceMs: 20_000 }), new InMemorySpanExporter()];
   api.trace.disable();
-  new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] }).register();
+  registerSdk(new SimpleSpanProcessor({ exporter }));
   instrument(app);
   return { app, spans: exporter.getFinishedSpans() };
 }
@@ -118,8 +119,8 @@ test("an id can be repeated from another trace", async () => {
 });
 
 test("a program that only adds exports its spans before it exits", async (context) => {
-  const program = startProgram(context, `const sdk = require("@opentelemetry/sdk-trace-node"), client = new (require("quorate").Client)();
-    new sdk.NodeTracerProvider({ spanProcessors: [new sdk.BatchSpanProcessor(new sdk.ConsoleSpanExporter())] }).register();
+  const program = startProgram(context, `const sdk = require("@opentelemetry/sdk-trace"), client = new (require("quorate").Client)();
+    require("./otel-sdk.js").registerSdk(new sdk.BatchSpanProcessor({ exporter: new sdk.ConsoleSpanExporter() }));
     require("quorate/otel").instrument(client);
     client.addBatch([{}, {}]);`);
   assert.deepEqual(await program.ended, [0, null]);

@@ -41,10 +41,9 @@ function certificatesIn(text: string): string[] {
   return text.match(/-----BEGIN CERTIFICATE-----[^]+?-----END CERTIFICATE-----/g) ?? [];
 }
 
-/** Node has a list of its own, and knows that of the system since 22.15. */
+/** Node trusts a list of its own by default. It finds the system's list only in OpenSSL's default locations. */
 function ofSystem(): string {
-  const { getCACertificates } = tls as { getCACertificates?: (kind: "system") => string[] };
-  const certificates = getCACertificates?.("system") ?? [];
+  const certificates = tls.getCACertificates("system");
   if (certificates.length > 0) return certificates.join("\n");
   for (const file of [process.env["SSL_CERT_FILE"] ?? "", ...SYSTEM_CA_FILES]) {
     try {

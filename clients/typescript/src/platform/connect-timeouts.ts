@@ -32,9 +32,9 @@ export function whenConnected(socket: Socket, url: URL, onConnected: () => void)
     check();
   };
   const begin = (): void => { allow(CONNECT_TIMEOUT, "connection"); };
-  // A name with several addresses has an attempt for each. Node doesn't announce the attempts before 20.12.
+  // A name with several addresses has an attempt for each.
   if (isIP(hostOf(url)) > 0) begin();
-  else socket.on("lookup", begin).on("connectionAttempt", begin);
+  else socket.on("connectionAttempt", begin);
   // With TLS nothing of the request has left before the handshake is over.
   const isSecure = socket instanceof TLSSocket;
   if (isSecure) socket.once("connect", () => { allow(HANDSHAKE_TIMEOUT, "TLS handshake"); });
