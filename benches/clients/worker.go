@@ -45,13 +45,11 @@ func together(ctx context.Context, callers int, call func()) int64 {
 	var calls atomic.Int64
 	var group sync.WaitGroup
 	for range callers {
-		group.Add(1)
-		go func() {
-			defer group.Done()
+		group.Go(func() {
 			for ; ctx.Err() == nil; calls.Add(1) {
 				call()
 			}
-		}()
+		})
 	}
 	group.Wait()
 	return calls.Load()

@@ -88,8 +88,7 @@ func TestConcurrentAddsShareRequestsButNoOutcomes(t *testing.T) {
 			return int(arrived.Load())+len(queue.waiting) == count && (count > addsInFlightMax || len(queue.waiting) == 0)
 		})
 	}
-	full, giveUp := context.WithCancel(context.Background())
-	defer giveUp()
+	full := t.Context()
 	early, cancel := context.WithCancel(context.Background())
 	add(early, "sent", "default", 1)
 	for i := range 9 {

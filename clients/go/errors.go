@@ -120,8 +120,7 @@ func (v *Verdict) Error() string {
 
 // verdictOf returns the outermost verdict in err.
 func verdictOf(err error) Verdict {
-	var found *Verdict
-	if errors.As(err, &found) {
+	if found, ok := errors.AsType[*Verdict](err); ok {
 		return *found
 	}
 	var step *StepError

@@ -1,3 +1,3 @@
 module quorate.invalid/quorate
 
-go 1.23
+go 1.27

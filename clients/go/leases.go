@@ -119,11 +119,9 @@ func (t *leaseTable) renew(ctx context.Context) {
 	for ctx.Err() == nil {
 		due, wakeAt := t.takeDue()
 		for page := range slices.Chunk(due, batchItemsMax) {
-			beats.Add(1)
-			go func() {
-				defer beats.Done()
+			beats.Go(func() {
 				t.renewNow(ctx, page)
-			}()
+			})
 		}
 		select {
 		case <-time.After(time.Until(wakeAt)):

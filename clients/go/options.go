@@ -143,7 +143,7 @@ func (s *jobSpec) fitTraceTags(reserved int) {
 		value, has := given[name]
 		if textBytes(value) > tagBytesMax && (name == "tracestate" || name == "baggage") {
 			kept := ""
-			for _, member := range strings.Split(value, ",") {
+			for member := range strings.SplitSeq(value, ",") {
 				if textBytes(kept+member) <= tagBytesMax {
 					kept += member + ","
 				}

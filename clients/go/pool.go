@@ -60,11 +60,9 @@ func (p *pool) run(ctx, interrupt context.Context) error {
 	p.handling, stopHandlers = context.WithCancelCause(p.calling)
 	var background sync.WaitGroup
 	for _, loop := range []func(context.Context){p.leases.renew, p.leases.listen, p.sendCompletions, p.sendCompletions, p.announce} {
-		background.Add(1)
-		go func() {
-			defer background.Done()
+		background.Go(func() {
 			loop(p.calling)
-		}()
+		})
 	}
 	p.log.Info("worker started", "servers", p.client.servers.String(), "queues", p.claimRequest(0)["queues"],
 		"tasks", slices.Sorted(maps.Keys(p.handlers)), "concurrency", p.config.Concurrency)

@@ -62,11 +62,9 @@ func inParallel(branches ...func() error) error {
 	errs := make([]error, len(branches))
 	var group sync.WaitGroup
 	for i, branch := range branches {
-		group.Add(1)
-		go func() {
-			defer group.Done()
+		group.Go(func() {
 			errs[i] = branch()
-		}()
+		})
 	}
 	group.Wait()
 	return errors.Join(errs...)

@@ -99,7 +99,7 @@ func TestRunRequeuesAfterTheDrainAndLeavesNoGoroutine(t *testing.T) {
 	added := must(quorate.AddBatch(ctx, producer, jobs))
 	stacks := func() map[string]string {
 		buffer, found := make([]byte, 1<<20), map[string]string{}
-		for _, stack := range strings.Split(string(buffer[:runtime.Stack(buffer, true)]), "\n\n") {
+		for stack := range strings.SplitSeq(string(buffer[:runtime.Stack(buffer, true)]), "\n\n") {
 			found[strings.Fields(stack)[1]] = stack
 		}
 		return found

@@ -58,10 +58,9 @@ func isFailure(err error) bool { return errors.As(err, new(*quorate.StepError)) 
 
 // logged logs a value, or the error of a step or a child.
 func (r run) logged(value string, err error, onValue, onError string) (string, error) {
-	var failed *quorate.StepError
 	if err == nil {
 		r.log(onValue, value)
-	} else if errors.As(err, &failed) {
+	} else if failed, ok := errors.AsType[*quorate.StepError](err); ok {
 		r.log(onError, failed.Message)
 	}
 	return value, err
