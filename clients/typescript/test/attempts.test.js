@@ -70,9 +70,9 @@ test("a waiter warns once of each failed attempt, and its timeout names the last
     await until("the waiter warns", () => warnings.length > index);
   }
   await assert.rejects(client.wait(added.id, { timeoutMs: 1 }), /is still scheduled after 0.001 s; attempt 2 failed: down 2; see/);
-  await client.cancel(added.id);
+  // The waiter's response can arrive before that of the cancel.
+  await Promise.all([assert.rejects(result, /was cancelled/), client.cancel(added.id)]);
 
-  await assert.rejects(result, /was cancelled/);
   assert.equal(warnings.length, 2);
   assert.equal(warnings[0], `job ${added.id}: attempt 1 of 25 failed: down 1; the next attempt is due now`);
   assert.match(warnings[1], /attempt 2 of 25 failed: down 2; the next attempt is due in 3\d{3} s$/);

@@ -15,7 +15,7 @@ import { isDeepStrictEqual, promisify } from "node:util";
 import { runInNewContext, runInThisContext } from "node:vm";
 import { Worker as Thread } from "node:worker_threads";
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { App, Client, Worker } from "quorate";
 
 import "./server.js";
