@@ -10,6 +10,7 @@ from servers import until
 from test_examples import running
 
 import quorate
+from pytest_quorate import free_ports
 from quorate._failures import described
 from quorate._heartbeat import _GRACE
 
@@ -150,6 +151,6 @@ def test_run_max_ends_with_the_job_if_a_heartbeat_overtakes_its_completion(serve
 
 def test_an_outage_is_one_error(caplog, monkeypatch):
     monkeypatch.setattr(sys.modules["quorate.worker"], "_OUTAGE_AFTER", 0)
-    with running(quorate.Worker(print, client=quorate.AsyncClient("127.0.0.1:1", patience=0))):
+    with running(quorate.Worker(print, client=quorate.AsyncClient(f"127.0.0.1:{free_ports()[0]}", patience=0))):
         until(lambda: caplog.text.count("retrying: can't connect to https://") >= 2)
     assert [it.exc_info[0] for it in caplog.records if it.levelname == "ERROR"] == [quorate.Unreachable]

@@ -92,7 +92,8 @@ def test_inline_keeps_time_limits(monkeypatch):
         for task in (slow, hang):
             with pytest.raises(TimeoutError, match="the time limit of 2 s"):
                 task.add()
-        assert (clock.now, add_slow.add().wait().state) == (18, "completed")
+        # Two tasks have each used the default of 25 attempts.
+        assert (clock.now, add_slow.add().wait().state) == (2 * 25 * 3, "completed")
 
 
 FIXTURE = """

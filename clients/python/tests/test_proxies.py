@@ -15,6 +15,7 @@ from servers import AUTHORITY, ScriptedHandler, ScriptedServer, Server, nginx, u
 from test_queue import running
 
 import quorate
+from pytest_quorate import free_ports
 
 
 class PassthroughHandler(socketserver.BaseRequestHandler):
@@ -193,6 +194,6 @@ def test_a_distant_server_is_not_taken_for_a_hung_one(monkeypatch):
         monkeypatch.delenv(name, raising=False)
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Distant) as distant:
         threading.Thread(target=distant.serve_forever, args=[0.01], daemon=True).start()
-        assert quorate.Client([f"127.0.0.1:{distant.server_port}", "127.0.0.1:1"], timeout=20).count() == 3
+        assert quorate.Client([f"127.0.0.1:{distant.server_port}", f"127.0.0.1:{free_ports()[0]}"], timeout=20).count() == 3
         distant.shutdown()
     assert len([it for it in paths if it != "/health"]) == 1

@@ -12,6 +12,8 @@ import pytest
 from botocore.exceptions import ClientError
 from servers import Authority, Server, program, until
 
+from pytest_quorate import free_ports
+
 PAGE = (Path(__file__).parents[3] / "docs/sqs.md").read_text()
 
 
@@ -22,6 +24,7 @@ def settings(own_server, tmp_path, monkeypatch):
         monkeypatch.delenv(name)
     printed = subprocess.run([program(), "token", "aws", "-o", "plain"], capture_output=True, text=True, check=True, timeout=60)
     endpoint = own_server.address.replace("http:", "https:")
+    closed = f"http://127.0.0.1:{free_ports()[0]}"
     variables = dict(line.split("=") for line in printed.stdout.split()) | {
         "AWS_ENDPOINT_URL": endpoint,
         "AWS_ENDPOINT_URL_SQS": endpoint,
@@ -31,8 +34,8 @@ def settings(own_server, tmp_path, monkeypatch):
         "AWS_CONFIG_FILE": os.devnull,
         "AWS_SHARED_CREDENTIALS_FILE": os.devnull,
         # An SDK that ignores the endpoint ends at a closed port of this machine.
-        "https_proxy": "http://127.0.0.1:9",
-        "http_proxy": "http://127.0.0.1:9",
+        "https_proxy": closed,
+        "http_proxy": closed,
         "no_proxy": "127.0.0.1",
         "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
     }
@@ -77,8 +80,10 @@ def test_boto3_raises_its_own_errors(own_server):
         sqs.get_queue_url(QueueName="none")
     with pytest.raises(ClientError, match="SignatureDoesNotMatch"):
         boto3.Session(os.environ["AWS_ACCESS_KEY_ID"], "wrong").client("sqs").list_queues()
-    sqs.create_queue(QueueName="secret", Attributes={"KmsMasterKeyId": "alias/key"})
-    until(lambda: "stored but do nothing" in (own_server.folder / "log").read_text())
+    with pytest.raises(sqs.exceptions.InvalidAttributeValue, match="KmsMasterKeyId isn't supported"):
+        sqs.create_queue(QueueName="secret", Attributes={"KmsMasterKeyId": "alias/key"})
+    with pytest.raises(sqs.exceptions.QueueDoesNotExist):
+        sqs.get_queue_url(QueueName="secret")
     own_server.revoke("tests")
     with pytest.raises(ClientError, match="InvalidClientTokenId"):
         sqs.list_queues()
