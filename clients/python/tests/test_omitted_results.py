@@ -48,6 +48,25 @@ def price(task):
     return price
 
 
+@pytest.mark.parametrize("code", ["disk_full", "memory_full", "a_newer_code"])
+def test_a_transient_error_of_a_batch_item_keeps_the_result(app, task, monkeypatch, code):
+    errors = [quorate.aio._refusal(0, {"error": "no space", "code": code, "retryable": True})]
+    complete = quorate.AsyncClient._complete
+
+    async def fails_once(client, body):
+        if errors:
+            raise errors.pop()
+        await complete(client, body)
+
+    @task
+    def one():
+        return 1
+
+    monkeypatch.setattr(quorate.AsyncClient, "_complete", fails_once)
+    with running(app.worker()):
+        assert (one.add().result(30), errors) == (1, [])
+
+
 @pytest.mark.parametrize("way", ["return", "async", "complete"])
 def test_the_job_completes_once_with_one_warning(task, working, caplog, way):
     calls = []

@@ -272,7 +272,7 @@ class AsyncClaimed:
         try:
             await self._send_completion(result, then)
         except ApiError as refusal:
-            if refusal.status not in _REJECTIONS or result.value is None:
+            if refusal.retryable or refusal.status not in _REJECTIONS or result.value is None:
                 raise
             result = rejected(refusal)
             await self._send_completion(result, then)

@@ -73,6 +73,8 @@ _STATUS = {
     "id_conflict": 409,
     "payload_too_large": 413,
     "queue_full": 429,
+    "disk_full": 503,
+    "memory_full": 503,
 }
 
 
