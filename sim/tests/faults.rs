@@ -1,7 +1,5 @@
 //! Runs the scripted scenarios of `src/scenario.rs`. Each one checks its own outcome.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on should stop where it is")]
-
 use std::process::Command;
 
 /// Runs the simulation, requires that it succeeds, and returns its output.

@@ -1,7 +1,5 @@
 //! Tests that the simulation is deterministic. Otherwise a bug that it finds couldn't be reproduced.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on should stop where it is")]
-
 use std::{fs, path::PathBuf, process::Command};
 
 fn trace(seed: u64, turn: u32) -> Vec<u8> {
