@@ -158,10 +158,7 @@ fn everything_acknowledged_is_there(cluster: &Cluster, record: &Record, prefix: 
 }
 
 /// `examples/faulty.rs`: `queue` over a disk that holds back what was not synced. Cargo builds it with
-/// the tests, beside them.
+/// the tests.
 fn faulty_binary() -> PathBuf {
-    let mut path = std::env::current_exe().expect("this test's own path");
-    path.pop();
-    path.pop();
-    path.join("examples").join("faulty")
+    Path::new(env!("CARGO_BIN_EXE_queue")).with_file_name("examples").join("faulty")
 }
