@@ -32,18 +32,15 @@ pub(crate) struct Client {
 impl RabbitMq {
     pub(crate) async fn with_an_empty_queue(queue: &'static str) -> Result<Self> {
         let asking = connect(LEADER, queue).await?;
-        asking.channel.queue_delete(queue, QueueDeleteOptions::default()).await?;
+        asking.channel.queue_delete(queue.into(), QueueDeleteOptions::default()).await?;
         asking.declare(false).await?;
         Ok(Self { asking })
     }
 }
 
 async fn connect(port: u16, queue: &'static str) -> Result<Client> {
-    let properties = ConnectionProperties::default()
-        .with_executor(tokio_executor_trait::Tokio::current())
-        .with_reactor(tokio_reactor_trait::Tokio);
     let address = format!("amqp://guest:guest@127.0.0.1:{port}/%2f");
-    let connected = Connection::connect(&address, properties).await;
+    let connected = Connection::connect(&address, ConnectionProperties::default()).await;
     let connection = connected.with_context(|| format!("no RabbitMQ at 127.0.0.1:{port}"))?;
     Ok(Client { queue, channel: connection.create_channel().await?, _connection: connection })
 }
@@ -59,7 +56,7 @@ impl Client {
         let mut arguments = FieldTable::default();
         arguments.insert("x-queue-type".into(), AMQPValue::LongString("quorum".into()));
         let options = QueueDeclareOptions { durable: true, passive, ..Default::default() };
-        Ok(self.channel.queue_declare(self.queue, options, arguments).await?.message_count())
+        Ok(self.channel.queue_declare(self.queue.into(), options, arguments).await?.message_count())
     }
 }
 
@@ -78,8 +75,9 @@ impl Peer for RabbitMq {
         let channel = &client.channel;
         channel.basic_qos(held.try_into()?, BasicQosOptions::default()).await?;
         let options = BasicConsumeOptions::default();
-        let deliveries =
-            channel.basic_consume(client.queue, "", options, FieldTable::default()).await?;
+        let deliveries = channel
+            .basic_consume(client.queue.into(), "".into(), options, FieldTable::default())
+            .await?;
         Ok(Consuming { deliveries, client })
     }
 
@@ -92,8 +90,11 @@ impl Producer for Client {
     async fn add(&self, payload: &'static [u8]) -> Result<()> {
         let properties = BasicProperties::default().with_delivery_mode(PERSISTENT);
         let options = BasicPublishOptions::default();
-        let confirmation =
-            self.channel.basic_publish("", self.queue, options, payload, properties).await?.await?;
+        let confirmation = self
+            .channel
+            .basic_publish("".into(), self.queue.into(), options, payload, properties)
+            .await?
+            .await?;
         ensure!(confirmation.is_ack(), "the server refused a job");
         Ok(())
     }
