@@ -78,7 +78,7 @@ async fn a_group_waits_until_the_worker_of_its_cancelled_job_reports() {
         assert_eq!(beaten["items"][0]["status"], "cancel_requested");
         assert_eq!(site.claim().await, Value::Null);
         let why = site.get("/work/why/second").await.json().to_string();
-        assert!(why.contains("job first of the same group was cancelled, but may still"), "{why}");
+        assert!(why.contains("job first was cancelled, but may still run"), "{why}");
 
         let mut waiting = poll(&site, "w2", "default").await;
         until_waiting(&site, "w2").await;

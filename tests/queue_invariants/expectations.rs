@@ -63,7 +63,7 @@ pub(crate) enum Invariant {
     SingleAttemptsStartOnce,
     /// S35: a worker holds at most one job that was lost twice in a row.
     SuspectsRunApart,
-    /// S36: no job of its group, no dependent and no parent goes on while a cancelled job may still run.
+    /// S36: while a cancelled job may still run, no parent goes on, and no dependent or job of the group of it or of an ancestor.
     CancelledRunsEndFirst,
 }
 
@@ -675,7 +675,8 @@ impl Expectations {
 
     fn check_cancelled_runs(&mut self, position: usize) {
         let job = &self.jobs[position];
-        let mut running = self.jobs.iter().enumerate().filter(|(_, it)| it.runs_until > self.now);
+        let mut running =
+            self.jobs.iter().enumerate().filter(|(index, _)| self.has_cancelled_run(*index));
         let is_awaited = |(index, other): (usize, &Job)| {
             let is_required = job.parents.contains(&index)
                 && job.add.conditions.depends_min.is_none()

@@ -567,7 +567,7 @@ fn newest_version_keeps_its_rules() {
         (10, 14),
         "add the new version's history"
     );
-    assert_eq!(made_of_a_history(10, true), (172_987, 9_524_803_326_394_097_814), "{CHANGED}");
+    assert_eq!(made_of_a_history(10, true), (172_996, 8_753_833_892_573_036_604), "{CHANGED}");
 }
 
 #[test]

@@ -82,6 +82,8 @@ pub(crate) struct Model {
     /// In the order of their first pages.
     sets: Vec<children::Set>,
     cancelled_runs: Vec<cancelled_runs::CancelledRun>,
+    /// The parents whose descendants are being cancelled, with their lines.
+    cancelled_parents: BTreeSet<(JobId, Vec<cancelled_runs::Line>)>,
     /// In the order of burial.
     pub(crate) graves: Vec<Grave>,
     pub(crate) retention: u64,
@@ -333,6 +335,7 @@ impl Model {
             jobs: Vec::new(),
             sets: Vec::new(),
             cancelled_runs: Vec::new(),
+            cancelled_parents: BTreeSet::new(),
             graves: Vec::new(),
             retention: limits.retention_ms,
             former_retentions: Vec::new(),
@@ -543,6 +546,7 @@ impl Model {
         if self.jobs[at].phase.is_terminal() && !before.is_terminal() {
             self.keep_delay(at, before, was_purged);
             self.end_stop(at, "stop ends with its job");
+            self.note_cancelled_parent(at);
         }
         let job = &self.jobs[at];
         if job.phase.is_terminal() {

@@ -295,6 +295,8 @@ pub(crate) enum Rule {
     ReportsEndCancelledRuns,
     ParentsAwaitCancelledRuns,
     AncestorsAwaitCancelledRuns,
+    GroupsAwaitDescendants,
+    GroupsAwaitSweeps,
     SchedulesKeepTheirQueue,
     // The runs of `many_shares` notice these two.
     LimitsChangeInSteps,
@@ -589,7 +591,9 @@ const RULES_OF_WORKFLOWS: [Rule; 61] = [
 ];
 
 /// The rules that runs with child sets notice, by the bug that ignoring them plants.
-const RULES_OF_CHILDREN: [Rule; 48] = [
+const RULES_OF_CHILDREN: [Rule; 50] = [
+    Rule::GroupsAwaitDescendants,
+    Rule::GroupsAwaitSweeps,
     Rule::ParentsAwaitCancelledRuns,
     Rule::AncestorsAwaitCancelledRuns,
     Rule::BulkRetriesSkipAbandonedChildren,

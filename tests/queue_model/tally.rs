@@ -615,6 +615,8 @@ const CHILDREN: &[&str] = &[
     "cancellation meets a purged child",
     "cancellation reaches a nested parent",
     "cancellation passes a failed child",
+    "cancelled run holds an ancestor's group",
+    "group goes on after a cancelled parent",
     "cancellation ends a retry",
     // Retries.
     "listed set reopened",

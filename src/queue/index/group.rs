@@ -16,8 +16,8 @@ pub(crate) type FifoHeads = [Option<JobNumber>; 2];
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Groups {
     lines: BTreeMap<FifoKey, GroupFifo>,
-    /// The lines in which a cancelled job may still run.
-    held: BTreeMap<FifoKey, JobId>,
+    /// The lines that wait for cancelled jobs to stop, with the number of each job's holds.
+    held: BTreeMap<FifoKey, BTreeMap<JobId, u32>>,
 }
 
 /// A FIFO of jobs. Its *head* is the first unfinished job. Only the head can be claimed, and only while no job of the FIFO
@@ -113,18 +113,27 @@ impl Groups {
         job.group().is_none() || job.lines().all(is_free)
     }
 
-    /// Lets no job of a line start, because this cancelled job may still run.
+    /// Lets no job of a line start, because this cancelled job or its descendants may still run.
     pub(crate) fn hold(&mut self, line: &FifoKey, cancelled: &JobId) {
-        self.held.insert(line.clone(), cancelled.clone());
+        let holds = self.held.entry(line.clone()).or_default();
+        *holds.entry(cancelled.clone()).or_default() += 1;
     }
 
-    pub(crate) fn unhold(&mut self, line: &FifoKey) {
-        self.held.remove(line);
+    /// Undoes one [`Groups::hold`].
+    pub(crate) fn unhold(&mut self, line: &FifoKey, cancelled: &JobId) {
+        let Some(holds) = self.held.get_mut(line) else { return };
+        match holds.get_mut(cancelled) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => _ = holds.remove(cancelled),
+        }
+        if holds.is_empty() {
+            self.held.remove(line);
+        }
     }
 
-    /// The cancelled job that holds one of this job's lines.
+    /// A cancelled job that holds one of this job's lines.
     pub(crate) fn cancelled_ahead_of(&self, job: &Job) -> Option<&JobId> {
-        job.lines().find_map(|key| self.held.get(&key))
+        job.lines().find_map(|key| self.held.get(&key)?.keys().next())
     }
 
     pub(crate) fn head_of(&self, line: &FifoKey) -> Option<JobNumber> {

@@ -126,6 +126,9 @@ impl Indexes {
         for run in state.cancelled_runs.values() {
             indexes.enter_cancelled_run(run);
         }
+        for parent in &state.cancelled_parents {
+            indexes.enter_cancelled_parent(parent);
+        }
         for job in state.jobs.values() {
             indexes.add(job, state.queues.get(&job.attributes.queue));
         }

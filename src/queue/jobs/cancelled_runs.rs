@@ -1,12 +1,12 @@
 //! Attempts whose jobs are cancelled, but whose handlers may still run (guarantees, S36). Since log version 10.
 //!
-//! The job is `cancelled` at once. Its group, its dependents, its ancestors and their dependents wait until the worker reports, or
-//! the lease ends.
+//! The job is `cancelled` at once. Its group, its dependents, its ancestors and their groups and dependents wait until the worker
+//! reports, or the lease ends.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Change, ClockMs, JobId, JobNumber, LeaseRef, SetId, State, Token, Version,
+    Change, ClockMs, JobId, JobNumber, JobState, LeaseRef, SetId, State, Token, Version,
     index::{group::FifoKey, indexes::Indexes},
     model::lease::Lease,
     read::weight::EstimateFootprint,
@@ -30,7 +30,7 @@ pub(super) fn stop_poll_ms(now: ClockMs, timeout: ClockMs) -> u64 {
 pub struct CancelledRun {
     pub(crate) job: JobId,
     pub(crate) ancestors: Vec<JobId>,
-    /// The lines of the job's group.
+    /// The lines of the job's group, and of its ancestors' groups.
     pub(crate) lines: Vec<FifoKey>,
     pub(crate) lease: Lease,
     /// The end of the job's time limit.
@@ -44,7 +44,25 @@ impl CancelledRun {
     }
 }
 
+/// A parent in a group that was cancelled or has expired. It holds its lines until the sweeps have reached all its descendants, whose
+/// runs then hold them. Opaque to other crates.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct CancelledParent {
+    pub(crate) job: JobId,
+    pub(crate) lines: Vec<FifoKey>,
+}
+
 impl Indexes {
+    pub(crate) fn enter_cancelled_parent(&mut self, parent: &CancelledParent) {
+        self.size += parent.weigh();
+        parent.lines.iter().for_each(|line| self.groups.hold(line, &parent.job));
+    }
+
+    fn leave_cancelled_parent(&mut self, parent: &CancelledParent) {
+        self.size -= parent.weigh();
+        parent.lines.iter().for_each(|line| self.groups.unhold(line, &parent.job));
+    }
+
     pub(crate) fn enter_cancelled_run(&mut self, run: &CancelledRun) {
         self.size += run.weigh();
         self.cancelled_run_ends.insert((run.lease.deadline, run.lease.token));
@@ -56,7 +74,7 @@ impl Indexes {
         self.size -= run.weigh();
         self.cancelled_run_ends.remove(&(run.lease.deadline, run.lease.token));
         run.held_jobs().for_each(|id| self.dependents.unhold(id));
-        run.lines.iter().for_each(|line| self.groups.unhold(line));
+        run.lines.iter().for_each(|line| self.groups.unhold(line, &run.job));
     }
 }
 
@@ -71,13 +89,70 @@ impl State {
 
         let parent_of = |child: &JobNumber| self.set_of_child(*child).map(|(set, _)| set.parent);
         let ancestors = std::iter::successors(parent_of(&number), parent_of).take(ANCESTORS_MAX);
-        self.insert_cancelled_run(CancelledRun {
+        let ancestors: Vec<_> = ancestors.map(|parent| self.job_numbered(parent)).collect();
+        let lines_of_ancestors = ancestors.iter().flat_map(|ancestor| ancestor.lines());
+        let run = CancelledRun {
             job: job.id.clone(),
-            ancestors: ancestors.map(|parent| self.job_numbered(parent).id.clone()).collect(),
-            lines: job.lines().collect(),
+            ancestors: ancestors.iter().map(|ancestor| ancestor.id.clone()).collect(),
+            lines: job.lines().chain(lines_of_ancestors).collect(),
             lease: *lease,
             ends_by: job.conditional().and_then(|conditional| conditional.ends_by),
-        });
+        };
+
+        self.stop_lines(&run.lines);
+        self.insert_cancelled_run(run);
+    }
+
+    /// Holds the lines of a job that has just ended, if its end cancels children.
+    #[cold]
+    pub(crate) fn note_cancelled_parent(&mut self, number: JobNumber) {
+        let job = self.job_numbered(number);
+        let cancels_children = matches!(job.state(), JobState::Cancelled | JobState::Expired)
+            && self.families.contains_key(&number);
+        let lines: Vec<_> = job.lines().collect();
+        if self.version < Version::TENTH || !cancels_children || lines.is_empty() {
+            return;
+        }
+
+        let parent = CancelledParent { job: job.id.clone(), lines };
+        self.stop_lines(&parent.lines);
+        self.insert_cancelled_parent(parent);
+    }
+
+    /// Returns `false` if the parent holds these lines already.
+    pub(crate) fn insert_cancelled_parent(&mut self, parent: CancelledParent) -> bool {
+        if self.cancelled_parents.contains(&parent) {
+            return false;
+        }
+        self.indexes.enter_cancelled_parent(&parent);
+        self.cancelled_parents.insert(parent);
+        true
+    }
+
+    /// Releases the lines of one cancelled parent. No sweep may still cancel jobs. `false` if there is no such parent.
+    pub(super) fn release_cancelled_parent(&mut self, changes: &mut Vec<Change>) -> bool {
+        let Some(parent) = self.cancelled_parents.remove_min() else { return false };
+        self.rev.0 += 1;
+        self.indexes.leave_cancelled_parent(&parent);
+        self.resume_lines(&parent.lines, changes);
+        true
+    }
+
+    /// Makes the heads of these lines unready.
+    fn stop_lines(&mut self, lines: &[FifoKey]) {
+        for line in lines {
+            let Some(head) = self.indexes.groups.head_of(line) else { continue };
+            let job = self.jobs.get(head).expect("indexes contain only jobs of the state");
+            self.indexes.ready.remove(job);
+        }
+    }
+
+    /// Makes the heads of these lines ready, unless they still wait for something.
+    fn resume_lines(&mut self, lines: &[FifoKey], changes: &mut Vec<Change>) {
+        for line in lines {
+            let head = self.indexes.groups.head_of(line);
+            self.follow_heads([None, None], [head, None], changes);
+        }
     }
 
     /// Returns `false` if a run has this token already.
@@ -143,10 +218,7 @@ impl State {
             }
         }
 
-        for line in &run.lines {
-            let head = self.indexes.groups.head_of(line);
-            self.follow_heads([None, None], [head, None], changes);
-        }
+        self.resume_lines(&run.lines, changes);
     }
 
     /// Whether a parent must not read the outcome of this set yet, because a descendant may still run.

@@ -126,6 +126,7 @@ impl State {
             || self.indexes.dependents.is_behind()
             || !self.indexes.bounds.purging.is_empty()
             || self.indexes.children.is_behind()
+            || !self.cancelled_parents.is_empty()
     }
 
     #[cold]
@@ -133,6 +134,7 @@ impl State {
         self.end_session(changes)
             || self.settle_beside_cancel(changes)
             || self.cancel_next_child(changes)
+            || self.release_cancelled_parent(changes)
             || self.settle_dependent(changes)
             || self.clear_next(changes)
             || self.continue_limit_change(changes)

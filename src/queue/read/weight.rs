@@ -15,12 +15,12 @@ use std::{
 };
 
 use crate::{
-    AddedJob, CancelledRun, ChildCounts, ChildRow, Claim, CommandReply, ConditionState, Edit,
-    EditedField, Family, GroupName, Job, JobId, KEY_BYTES_MAX, MergedAdd, MergedId, Need, Needs,
-    Notes, OperationRecord, QueueName, QueueRecord, Recurrence, RetainedResult, RetentionRecord,
-    RetryPolicy, SavedState, Schedule, ShareName, State, StepName, Stop, TokenRecord, Version,
-    WorkerRecord, WorkflowState,
-    index::{indexes::Indexes, ready::ShareKey},
+    AddedJob, CancelledParent, CancelledRun, ChildCounts, ChildRow, Claim, CommandReply,
+    ConditionState, Edit, EditedField, Family, GroupName, Job, JobId, KEY_BYTES_MAX, MergedAdd,
+    MergedId, Need, Needs, Notes, OperationRecord, QueueName, QueueRecord, Recurrence,
+    RetainedResult, RetentionRecord, RetryPolicy, SavedState, Schedule, ShareName, State, StepName,
+    Stop, TokenRecord, Version, WorkerRecord, WorkflowState,
+    index::{group::FifoKey, indexes::Indexes, ready::ShareKey},
     jobs::shortage::SHORT_ERROR_BYTES,
     model::{
         attributes::SharedAttributes,
@@ -96,8 +96,11 @@ const REMAINS: StateFootprint = size(170, 41);
 /// With its entries in the indexes of sweeps and of open sets.
 const FAMILY: StateFootprint = size(230, 41);
 const CANCELLED_RUN: StateFootprint = size(350, 72);
-/// An ancestor or a line that a cancelled run holds.
-const HELD_NAME: StateFootprint = size(120, 17);
+const CANCELLED_PARENT: StateFootprint = size(100, 20);
+/// An ancestor whose dependents a cancelled run holds.
+const HELD_ANCESTOR: StateFootprint = size(120, 17);
+/// A line that a cancelled run or parent holds, with a node of its map of holds.
+const HELD_LINE: StateFootprint = size(400, 17);
 const STOP: StateFootprint = size(150, 57);
 const CHILD_SET: StateFootprint = size(198, 108);
 const CHILD_ROW: StateFootprint = size(240, 68);
@@ -387,12 +390,21 @@ impl EstimateFootprint for Stop {
 
 impl EstimateFootprint for CancelledRun {
     fn weigh(&self) -> StateFootprint {
-        let groups = self.lines.iter().map(|(group, _)| group.as_str());
-        let queues =
-            self.lines.iter().filter_map(|(_, queue)| queue.as_ref().map(QueueName::as_str));
-        let names = self.held_jobs().map(JobId::as_str).chain(groups).chain(queues);
-        CANCELLED_RUN + HELD_NAME * (self.ancestors.len() + self.lines.len()) + texts(names)
+        let ids = texts(self.held_jobs().map(JobId::as_str));
+        CANCELLED_RUN + HELD_ANCESTOR * self.ancestors.len() + ids + held_lines(&self.lines)
     }
+}
+
+impl EstimateFootprint for CancelledParent {
+    fn weigh(&self) -> StateFootprint {
+        CANCELLED_PARENT + texts([self.job.as_str()]) + held_lines(&self.lines)
+    }
+}
+
+fn held_lines(lines: &[FifoKey]) -> StateFootprint {
+    let groups = lines.iter().map(|(group, _)| group.as_str());
+    let queues = lines.iter().filter_map(|(_, queue)| queue.as_ref().map(QueueName::as_str));
+    HELD_LINE * lines.len() + texts(groups.chain(queues))
 }
 
 impl EstimateFootprint for Family {

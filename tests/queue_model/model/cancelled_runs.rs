@@ -1,21 +1,36 @@
 //! What waits for the handler of a cancelled job (docs/jobs.md, "Cancel a job").
 
-use queue::{GroupName, JobId, LeaseRef, QueueName};
+use queue::{GroupName, JobId, JobState, LeaseRef, QueueName};
 
 use super::{Job, Model, Rule, leased};
+
+/// A group in one queue, or across queues.
+pub(super) type Line = (GroupName, Option<QueueName>);
 
 /// An attempt of a cancelled job that may still run.
 pub(super) struct CancelledRun {
     token: u64,
     /// The job, and then its ancestors.
     jobs: Vec<JobId>,
-    /// `None` if the job was in no line.
-    group: Option<GroupName>,
-    queue: QueueName,
-    is_local: bool,
+    /// The lines that these jobs were in.
+    lines: Vec<Line>,
     deadline: u64,
     lease_ms: u64,
     ends_by: Option<u64>,
+}
+
+impl Job {
+    fn lines(&self) -> Vec<Line> {
+        let Some(group) = &self.new.group else { return Vec::new() };
+        let in_queue = (group.clone(), Some(self.new.queue.clone()));
+        if self.is_local {
+            vec![in_queue]
+        } else if self.marks.source.is_none() {
+            vec![(group.clone(), None), in_queue]
+        } else {
+            Vec::new()
+        }
+    }
 }
 
 impl Model {
@@ -29,30 +44,58 @@ impl Model {
 
         let parent_of = |job: &&Job| self.set_above(job).map(|set| &self.jobs[self.wait_of(set).0]);
         let depth = if self.ignores(Rule::AncestorsAwaitCancelledRuns) { 1 } else { 101 };
-        let family = std::iter::successors(Some(job), parent_of).take(depth);
+        let family: Vec<&Job> = std::iter::successors(Some(job), parent_of).take(depth).collect();
+        let in_lines = if self.ignores(Rule::GroupsAwaitDescendants) { 1 } else { depth };
         let run = CancelledRun {
             token: attempt.token,
-            jobs: family.map(|job| job.new.id.clone()).collect(),
-            group: job.new.group.clone().filter(|_| job.is_local || job.marks.source.is_none()),
-            queue: job.new.queue.clone(),
-            is_local: job.is_local,
+            jobs: family.iter().map(|job| job.new.id.clone()).collect(),
+            lines: family.iter().take(in_lines).flat_map(|job| job.lines()).collect(),
             deadline: job.deadline,
             lease_ms: job.lease_ms,
             ends_by: job.ends_by,
         };
+        let is_group_of_ancestor_held = run.lines.len() > job.lines().len();
+        self.encounter_if(is_group_of_ancestor_held, "cancelled run holds an ancestor's group");
+
+        let ready: Vec<usize> = (0..self.jobs.len()).filter(|at| self.is_ready(*at)).collect();
         self.cancelled_runs.push(run);
+        for at in ready {
+            if !self.is_ready(at) {
+                self.leave_line(at);
+            }
+        }
     }
 
-    /// Whether a cancelled job of this job's group may still run.
+    /// A job has just ended. If that cancels children, its group waits until all of them are cancelled.
+    pub(super) fn note_cancelled_parent(&mut self, at: usize) {
+        let job = &self.jobs[at];
+        let is_parent = self.sets.iter().any(|set| set.id.parent.0 == job.number);
+        if self.follows_10(Rule::GroupsAwaitSweeps)
+            && matches!(job.phase, JobState::Cancelled | JobState::Expired)
+            && is_parent
+            && !job.lines().is_empty()
+        {
+            self.cancelled_parents.insert((job.new.id.clone(), job.lines()));
+        }
+    }
+
+    pub(super) fn release_one_cancelled_parent(&mut self) -> bool {
+        if self.cancelled_parents.is_empty() {
+            return false;
+        }
+        let waiting = self.unready_jobs();
+        let (_, lines) = self.cancelled_parents.pop_first().unwrap();
+        self.rev += 1;
+        self.resume_lines(waiting, &lines, "group goes on after a cancelled parent");
+        true
+    }
+
+    /// Whether a cancelled job of this job's group, or a descendant of a job of that group, may still run.
     pub(super) fn is_behind_cancelled_run(&self, job: &Job) -> bool {
-        let is_in_line = job.new.group.is_some() && (job.is_local || job.marks.source.is_none());
-        let holds = |run: &CancelledRun| {
-            run.group == job.new.group
-                && (run.queue == job.new.queue || !run.is_local && !job.is_local)
-        };
-        is_in_line
-            && !self.ignores(Rule::GroupsAwaitCancelledRuns)
-            && self.cancelled_runs.iter().any(holds)
+        let of_runs = self.cancelled_runs.iter().flat_map(|run| &run.lines);
+        let of_parents = self.cancelled_parents.iter().flat_map(|(_, lines)| lines);
+        !self.ignores(Rule::GroupsAwaitCancelledRuns)
+            && of_runs.chain(of_parents).any(|line| job.lines().contains(line))
     }
 
     /// Whether this job, or a descendant, was cancelled and may still run.
@@ -107,14 +150,22 @@ impl Model {
     }
 
     fn end_cancelled_run(&mut self, index: usize) {
-        let waiting: Vec<usize> = (0..self.jobs.len()).filter(|at| !self.is_ready(*at)).collect();
+        let waiting = self.unready_jobs();
         let run = self.cancelled_runs.remove(index);
         self.rev += 1;
+        self.resume_lines(waiting, &run.lines, "group goes on after a cancelled run");
+    }
 
+    fn unready_jobs(&self) -> Vec<usize> {
+        (0..self.jobs.len()).filter(|at| !self.is_ready(*at)).collect()
+    }
+
+    /// Announces the waiting jobs that have become ready, in the order of the lines.
+    fn resume_lines(&mut self, waiting: Vec<usize>, lines: &[Line], what: &'static str) {
         let mut freed: Vec<usize> = waiting.into_iter().filter(|at| self.is_ready(*at)).collect();
-        freed.sort_by_key(|at| self.jobs[*at].new.queue == run.queue);
+        freed.sort_by_key(|at| lines.iter().position(|line| self.jobs[*at].lines().contains(line)));
         for at in freed {
-            self.encounter("group goes on after a cancelled run");
+            self.encounter(what);
             self.enter_line(at);
             self.say_ready(at);
         }

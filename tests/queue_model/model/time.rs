@@ -73,6 +73,7 @@ impl Model {
                 && self.sets.iter().any(super::children::Set::is_cancelling)
                 && self.settle_one_dependent(true)
             || !self.ignores(Rule::CancelsPrecedeCallbacks) && self.sweep_one_row(true)
+            || self.release_one_cancelled_parent()
             || self.settle_one_dependent(false)
             || self.clear_one_purged()
             || self.limit_one_share()
@@ -356,6 +357,7 @@ impl Model {
             || !self.rate_changes.is_empty()
             || !self.limit_changes.is_empty()
             || self.sets.iter().any(|set| set.sweep.is_some())
+            || !self.cancelled_parents.is_empty()
             || self.jobs.iter().any(|job| job.purge.is_some())
             || (self.graves_left() && (has_passed(burial) || self.next_letter_to_go().is_some()));
         let by_clock =

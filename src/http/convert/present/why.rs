@@ -122,7 +122,7 @@ fn delayed(waits: &WaitExplanation, left_ms: u64) -> Reason {
 fn behind_in_group(job: &JobId, state: JobState) -> Reason {
     let text = if state == JobState::Cancelled {
         format!(
-            "job {job} of the same group was cancelled, but may still run; the group continues when its worker has stopped it, or its lease ends"
+            "job {job} was cancelled, but may still run, and it or its parent is in the same group; the group continues when its worker has stopped it, or its lease ends"
         )
     } else {
         format!("job {job} of the same group runs first, and is {}", state.as_str())

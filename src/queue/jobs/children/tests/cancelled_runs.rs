@@ -50,3 +50,52 @@ fn the_callback_of_a_cancelled_parent_waits_for_its_descendants() {
     bench.release(&grandchild).unwrap_err();
     assert_eq!(bench.state_of("cleanup"), Pending);
 }
+
+/// A state in which `a` waits for three running children, and `next` waits behind `a` in their group.
+fn with_group(steps_max: u32) -> (Fixture, Vec<Grant>) {
+    let mut bench = empty(steps_max);
+    bench.run(Command::Switch(Version::TENTH)).unwrap();
+    let group = GroupName::parse("g").ok();
+    bench.add(NewJob { group: group.clone(), ..job("a") }).unwrap();
+    bench.add(NewJob { group, ..job_in("next", "other", "t", 50) }).unwrap();
+
+    let parent = bench.claim();
+    bench.gather(&parent, "c", 3);
+    let children = (0..3).map(|_| bench.claim_in("kids")).collect();
+    (bench, children)
+}
+
+#[test]
+fn the_group_of_a_cancelled_parent_waits_for_its_children() {
+    let purge = |bench: &mut Fixture| bench.act(Action::PurgeQueue("default".parse().unwrap()));
+    let ends: [fn(&mut Fixture) -> _; 2] = [|bench| bench.run(cancel()), purge];
+    // With one step per entry, claims arrive while the children are still being cancelled.
+    for steps_max in [1, 600] {
+        for end in ends {
+            let (mut bench, children) = with_group(steps_max);
+            end(&mut bench).unwrap();
+            for _ in 0..10 {
+                assert!(bench.claim_ids(|_| ()).is_empty());
+            }
+
+            for child in &children {
+                assert!(bench.claim_ids(|_| ()).is_empty());
+                bench.release(child).unwrap_err();
+            }
+            assert_eq!(bench.claim_ids(|_| ()), ["next"]);
+        }
+    }
+}
+
+#[test]
+fn the_group_waits_for_a_child_that_was_cancelled_before_its_parent() {
+    let (mut bench, children) = with_group(600);
+    bench.complete(&children[0]).unwrap();
+    bench.complete(&children[1]).unwrap();
+    bench.run(Command::Cancel(Cancel { job: id_of("c2") })).unwrap();
+    bench.run(cancel()).unwrap();
+    assert!(bench.claim_ids(|_| ()).is_empty());
+
+    bench.release(&children[2]).unwrap_err();
+    assert_eq!(bench.claim_ids(|_| ()), ["next"]);
+}
