@@ -143,6 +143,26 @@ async fn a_claim_gets_all_dependencies_of_many_jobs() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
+async fn a_batch_of_completions_goes_in_steps_by_dependencies() {
+    let site = site().await;
+    let parts = names("part", 1000);
+    add_all(&site, &parts, &json!({})).await;
+    site.call("/queues/default/purge", json!({})).await;
+    let job = json!({"queue": "q", "depends_on": parts, "on_dependency_failure": "run"});
+    add_all(&site, &names("job", 80), &job).await;
+    let claim = json!({"node_id": "w", "queues": ["q"], "max": 80});
+    let claimed = site.call("/work/claim_batch", claim).await;
+
+    let lease = |work: &Value| json!({"work_id": work["work_id"], "token": work["token"]});
+    let items: Vec<_> = claimed["items"].as_array().unwrap().iter().map(lease).collect();
+    let before = entries(&site).await;
+    site.call("/work/complete_batch", json!({"items": items})).await;
+    assert!(entries(&site).await >= before + 4, "an entry ends at most 20 such jobs");
+    assert_eq!(site.get("/work/count?state=completed").await.json()["count"], 80);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn jobs_that_are_added_together_have_a_limit_of_dependencies() {
     let site = site().await;
     let jobs = vec![json!({"depends_on": vec!["a"; 1000]}); 11];

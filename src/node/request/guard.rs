@@ -34,6 +34,10 @@ const COPIED_BYTES_MAX: u64 = 16 << 20;
 const LANES_PER_STEP: usize = 20;
 /// Up to this many lanes, claims are let in without a look at the state, which may have to wait for an entry.
 const LANES_UNCOUNTED: usize = 100;
+/// Ending a job with this many dependencies costs about as much as ending one more job.
+const DEPENDENCIES_PER_STEP: usize = 10;
+/// Up to this many dependencies of wide jobs, all of them may end in one entry, so commands need no look at the state.
+const DEPENDENCIES_UNCOUNTED: usize = 20_000;
 
 /// Decides which work may enter the log.
 #[derive(Debug)]
@@ -123,6 +127,18 @@ impl ResourceGuard {
         Some(move |machine: &Machine| {
             claims.iter().map(|claim| machine.state().lanes_of_claim(claim) / LANES_PER_STEP).sum()
         })
+    }
+
+    /// Whether ending jobs could make an entry long, so that [`Self::steps_to_end`] must be counted.
+    pub(super) fn has_wide_jobs(&self) -> bool {
+        self.observers.wide_dependency_count() > DEPENDENCIES_UNCOUNTED
+    }
+
+    /// The steps that a command needs to visit the dependencies of the job that it may end.
+    pub(super) fn steps_to_end(&self, command: &Command) -> usize {
+        let Some(job) = command.job_to_end() else { return 0 };
+        let dependencies = self.replica.look(|machine| machine.state().dependency_count(job));
+        dependencies / DEPENDENCIES_PER_STEP
     }
 
     fn admit_for_space(&self, mut work: EncodedCommands) -> Result<EncodedCommands, AttemptError> {

@@ -126,8 +126,12 @@ impl RequestExecutor {
         commands: &[Command],
         deadline: Instant,
     ) -> Result<Vec<Outcome>, Unavailable> {
-        let pieces =
-            EncodedCommands::cut(commands).into_iter().map(|piece| piece.admit(&self.admission));
+        let pieces = if self.guard.has_wide_jobs() {
+            EncodedCommands::cut_with(commands, |command| self.guard.steps_to_end(command))
+        } else {
+            EncodedCommands::cut(commands)
+        };
+        let pieces = pieces.into_iter().map(|piece| piece.admit(&self.admission));
         let pieces: Vec<EncodedCommands> =
             pieces.collect::<Result<_, _>>().map_err(Unavailable::NotApplied)?;
         for piece in &pieces {
@@ -199,10 +203,14 @@ impl RequestExecutor {
         self.check_writable()?;
         let deadline =
             Instant::now() + remaining.min(Duration::from_millis(submitted.remaining_ms));
-        let work = EncodedCommands::received(submitted.commands).map_err(|reason| {
+        let mut work = EncodedCommands::received(submitted.commands).map_err(|reason| {
             tracing::warn!(%reason, "refused a peer's unreadable command");
             AttemptError::NotProposed
         })?;
+        if self.guard.has_wide_jobs() {
+            let steps_to_end = work.decoded().map(|command| self.guard.steps_to_end(&command));
+            work.steps += steps_to_end.sum::<usize>();
+        }
         let work = self.guard.admit(work)?;
         Ok(self.proposed.enqueue(work.admit(&self.admission)?, deadline))
     }

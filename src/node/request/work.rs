@@ -105,17 +105,29 @@ impl EncodedCommands {
 
     /// Splits a list of commands into pieces that each fit into one batch. Keeps their order.
     pub(crate) fn cut(commands: &[Command]) -> Vec<Self> {
+        Self::cut_with(commands, |_| 0)
+    }
+
+    /// Like [`Self::cut`], with further steps that only the state knows.
+    pub(super) fn cut_with(
+        commands: &[Command],
+        count_extra_steps: impl Fn(&Command) -> usize,
+    ) -> Vec<Self> {
         let mut pieces: Vec<Self> = Vec::new();
         for command in commands {
             let encoded = codec::encode_command(command);
+            let extra_steps = count_extra_steps(command);
             let has_capacity = |piece: &Self| {
-                piece.has_capacity(steps(command), encoded.len() + demand::copied_bytes(command))
+                let bytes = encoded.len() + demand::copied_bytes(command);
+                piece.has_capacity(steps(command) + extra_steps, bytes)
             };
+
             if !pieces.last().is_some_and(has_capacity) {
                 pieces.push(Self::tick());
             }
             if let Some(piece) = pieces.last_mut() {
                 piece.push(command, encoded);
+                piece.steps += extra_steps;
             }
         }
         pieces

@@ -182,7 +182,7 @@ impl StateMachine for Machine {
         self.payloads.before_entry(&entry);
         let (applied, transitions) = self.state.apply_watched(entry);
         self.payloads.take(applied.to_store);
-        self.observers.publish_size(self.footprint(), self.state.lanes_per_claim());
+        self.observers.publish_size(self.footprint(), &self.state);
         if let Some(orders) = orders {
             losses.report(&orders, &transitions);
         }
@@ -277,7 +277,7 @@ impl StateMachine for Machine {
 
     fn installed(&self) {
         self.payloads.remove_others();
-        self.observers.publish_size(self.footprint(), self.state.lanes_per_claim());
+        self.observers.publish_size(self.footprint(), &self.state);
         self.publish_deadlines();
         self.observers.publish_access(self.state.access());
         self.observers.job_ends().wake_all();

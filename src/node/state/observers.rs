@@ -16,7 +16,9 @@ use super::{
 };
 use crate::{
     node::basics::Clock,
-    queue::{AccessControl, AuditRecord, Change, Deadlines, RemovedJobs, Rev, Transition, WallMs},
+    queue::{
+        AccessControl, AuditRecord, Change, Deadlines, RemovedJobs, Rev, State, Transition, WallMs,
+    },
 };
 
 /// Claims that wait for jobs.
@@ -75,8 +77,10 @@ pub(crate) struct Observers {
     applied_ms: AtomicU64,
     /// The fields of the [`DiskFootprint`], so that requests needn't wait for the state's lock.
     footprint: [AtomicU64; 4],
-    /// [`crate::queue::State::lanes_per_claim`], for the same reason.
+    /// [`State::lanes_per_claim`], for the same reason.
     lanes_per_claim: AtomicUsize,
+    /// [`State::wide_dependency_count`], for the same reason.
+    wide_dependency_count: AtomicUsize,
     /// The size of the statistics in the last snapshot, bytes. They grow slowly.
     pub(super) statistics_bytes: AtomicU64,
     pub(crate) held_memory: HeldMemoryTotal,
@@ -107,6 +111,7 @@ impl Observers {
             applied_ms: AtomicU64::default(),
             footprint: Default::default(),
             lanes_per_claim: AtomicUsize::default(),
+            wide_dependency_count: AtomicUsize::default(),
             statistics_bytes: AtomicU64::default(),
             held_memory: HeldMemoryTotal::default(),
         }
@@ -124,8 +129,14 @@ impl Observers {
         self.lanes_per_claim.load(Ordering::Relaxed)
     }
 
-    pub(super) fn publish_size(&self, footprint: DiskFootprint, lanes_per_claim: usize) {
-        self.lanes_per_claim.store(lanes_per_claim, Ordering::Relaxed);
+    /// How many dependencies the ends of jobs may visit.
+    pub(crate) fn wide_dependency_count(&self) -> usize {
+        self.wide_dependency_count.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn publish_size(&self, footprint: DiskFootprint, state: &State) {
+        self.lanes_per_claim.store(state.lanes_per_claim(), Ordering::Relaxed);
+        self.wide_dependency_count.store(state.wide_dependency_count(), Ordering::Relaxed);
         self.footprint[0].store(footprint.snapshot_bytes, Ordering::Relaxed);
         self.footprint[1].store(footprint.payload_bytes, Ordering::Relaxed);
         self.footprint[2].store(footprint.reserved_bytes, Ordering::Relaxed);

@@ -18,6 +18,8 @@ pub(crate) struct DependentCounts {
     pub(crate) total: usize,
     /// The unfinished jobs with at least [`WIDE_FROM`] dependencies, by the number of these.
     wide: BTreeSet<(Reverse<usize>, JobNumber)>,
+    /// The dependencies of these jobs, added up.
+    pub(crate) wide_total: usize,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -53,10 +55,14 @@ impl DependentCounts {
         if count < WIDE_FROM {
             return;
         }
+
+        let key = (Reverse(count), job.number);
         if job.state().is_terminal() {
-            self.wide.remove(&(Reverse(count), job.number));
-        } else {
-            self.wide.insert((Reverse(count), job.number));
+            if self.wide.remove(&key) {
+                self.wide_total -= count;
+            }
+        } else if self.wide.insert(key) {
+            self.wide_total += count;
         }
     }
 

@@ -4,7 +4,7 @@
 use std::slice::from_ref;
 
 use crate::{
-    AddWithConditions, Claim, Command, Complete, Conditions, LeaseRef, NewJob, OnDuplicate,
+    AddWithConditions, Claim, Command, Complete, Conditions, JobId, LeaseRef, NewJob, OnDuplicate,
 };
 
 /// The jobs that a command adds.
@@ -73,6 +73,17 @@ impl Command {
             Self::CompleteWith(with) => Some(&with.complete),
             Self::CompleteUnique(unique) => Some(&unique.with.complete),
             _ => None,
+        }
+    }
+
+    /// The one job that the command names and may end.
+    pub fn job_to_end(&self) -> Option<&JobId> {
+        match self.inner() {
+            Self::Cancel(cancel) => Some(&cancel.job),
+            Self::Fail(fail) => Some(&fail.holding.job),
+            Self::Release(release) => Some(&release.holding.job),
+            Self::ReleaseWith(with) => Some(&with.release.holding.job),
+            _ => self.completion().map(|complete| &complete.holding.job),
         }
     }
 

@@ -472,6 +472,11 @@ impl State {
         job.relations().map_or(0, |relations| relations.depends_on.len())
     }
 
+    /// The dependencies of all unfinished jobs that have many, added up. Ending a job visits each of its dependencies. Costs O(1).
+    pub fn wide_dependency_count(&self) -> usize {
+        self.indexes.needed.wide_total
+    }
+
     /// Whether a job's dependency has left the state without having completed.
     pub fn has_lost_dependency(&self, id: &JobId, dependency: &JobId) -> bool {
         matches!(self.find(id), Some(FoundJobOrTombstone::Job(job)) if self.has_lost(&job, dependency))
