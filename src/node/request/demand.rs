@@ -306,7 +306,7 @@ pub(super) fn shorten(command: &mut Command) {
 impl EncodedCommands {
     /// About how much the state and the stored payloads grow by this work at most, bytes.
     pub(super) fn made_bytes(&self) -> u64 {
-        (self.bytes + self.copied_bytes + JOB_BYTES * self.steps) as u64
+        (self.bytes + self.copied_bytes + JOB_BYTES * (self.steps - self.steps_to_end)) as u64
     }
 
     /// Counts the jobs that schedules add as copied bytes. Only the state knows their size.

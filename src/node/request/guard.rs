@@ -134,11 +134,15 @@ impl ResourceGuard {
         self.observers.wide_dependency_count() > DEPENDENCIES_UNCOUNTED
     }
 
-    /// The steps that a command needs to visit the dependencies of the job that it may end.
-    pub(super) fn steps_to_end(&self, command: &Command) -> usize {
-        let Some(job) = command.job_to_end() else { return 0 };
-        let dependencies = self.replica.look(|machine| machine.state().dependency_count(job));
-        dependencies / DEPENDENCIES_PER_STEP
+    /// For each command, the steps that it needs to visit the dependencies of the job that it may end.
+    pub(super) fn steps_to_end(&self, commands: &[Command]) -> Vec<usize> {
+        if commands.iter().all(|command| command.job_to_end().is_none()) {
+            return Vec::new();
+        }
+        self.replica.look(|machine| {
+            let count_steps = |job| machine.state().dependency_count(job) / DEPENDENCIES_PER_STEP;
+            commands.iter().map(|command| command.job_to_end().map_or(0, count_steps)).collect()
+        })
     }
 
     fn admit_for_space(&self, mut work: EncodedCommands) -> Result<EncodedCommands, AttemptError> {

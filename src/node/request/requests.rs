@@ -127,7 +127,7 @@ impl RequestExecutor {
         deadline: Instant,
     ) -> Result<Vec<Outcome>, Unavailable> {
         let pieces = if self.guard.has_wide_jobs() {
-            EncodedCommands::cut_with(commands, |command| self.guard.steps_to_end(command))
+            EncodedCommands::cut_with(commands, &self.guard.steps_to_end(commands))
         } else {
             EncodedCommands::cut(commands)
         };
@@ -208,8 +208,8 @@ impl RequestExecutor {
             AttemptError::NotProposed
         })?;
         if self.guard.has_wide_jobs() {
-            let steps_to_end = work.decoded().map(|command| self.guard.steps_to_end(&command));
-            work.steps += steps_to_end.sum::<usize>();
+            let commands: Vec<_> = work.decoded().collect();
+            work.add_steps_to_end(self.guard.steps_to_end(&commands).iter().sum());
         }
         let work = self.guard.admit(work)?;
         Ok(self.proposed.enqueue(work.admit(&self.admission)?, deadline))

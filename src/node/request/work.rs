@@ -50,6 +50,8 @@ pub(crate) struct EncodedCommands {
     pub(crate) bytes: usize,
     /// How many jobs the commands may change or look up.
     pub(crate) steps: usize,
+    /// The part of `steps` that visits the dependencies of ending jobs. Only the state knows it, and it adds no bytes.
+    pub(super) steps_to_end: usize,
     /// Whether a command is a claim.
     pub(super) has_claims: bool,
     /// The new jobs that waiting claims can probably get at once, by kind.
@@ -82,6 +84,7 @@ impl EncodedCommands {
             commands: Vec::new(),
             bytes: 0,
             steps: 0,
+            steps_to_end: 0,
             has_claims: false,
             due_jobs: Vec::new(),
             ordered_queues: 0,
@@ -105,18 +108,15 @@ impl EncodedCommands {
 
     /// Splits a list of commands into pieces that each fit into one batch. Keeps their order.
     pub(crate) fn cut(commands: &[Command]) -> Vec<Self> {
-        Self::cut_with(commands, |_| 0)
+        Self::cut_with(commands, &[])
     }
 
-    /// Like [`Self::cut`], with further steps that only the state knows.
-    pub(super) fn cut_with(
-        commands: &[Command],
-        count_extra_steps: impl Fn(&Command) -> usize,
-    ) -> Vec<Self> {
+    /// Like [`Self::cut`], with each command's [`Self::steps_to_end`]. Missing numbers are 0.
+    pub(super) fn cut_with(commands: &[Command], steps_to_end: &[usize]) -> Vec<Self> {
         let mut pieces: Vec<Self> = Vec::new();
-        for command in commands {
+        for (index, command) in commands.iter().enumerate() {
             let encoded = codec::encode_command(command);
-            let extra_steps = count_extra_steps(command);
+            let extra_steps = steps_to_end.get(index).copied().unwrap_or(0);
             let has_capacity = |piece: &Self| {
                 let bytes = encoded.len() + demand::copied_bytes(command);
                 piece.has_capacity(steps(command) + extra_steps, bytes)
@@ -127,7 +127,7 @@ impl EncodedCommands {
             }
             if let Some(piece) = pieces.last_mut() {
                 piece.push(command, encoded);
-                piece.steps += extra_steps;
+                piece.add_steps_to_end(extra_steps);
             }
         }
         pieces
@@ -151,7 +151,13 @@ impl EncodedCommands {
             demand::shorten(&mut command);
             work.push(&command, codec::encode_command(&command));
         }
+        work.add_steps_to_end(self.steps_to_end);
         work
+    }
+
+    pub(super) fn add_steps_to_end(&mut self, steps: usize) {
+        self.steps += steps;
+        self.steps_to_end += steps;
     }
 
     pub(super) fn decoded(&self) -> impl Iterator<Item = Command> {
@@ -329,6 +335,15 @@ mod tests {
         let wide = Command::Claim(Claim { queues, work_types, ..samples::claim("w", "r") });
         let narrow = Command::Claim(samples::claim("w", "r"));
         assert_eq!([narrow, wide].map(|claim| EncodedCommands::one(&claim).steps), [1, 201]);
+    }
+
+    #[test]
+    fn the_dependencies_of_ending_jobs_count_as_steps_but_not_as_bytes() {
+        let commands = vec![samples::complete("j", 1); 3];
+        let pieces = EncodedCommands::cut_with(&commands, &[999, 999, 9]);
+        let [full, last] = &pieces[..] else { panic!("only two fit in one batch") };
+        assert_eq!((full.steps, full.clone().with_short_texts().steps), (2000, 2000));
+        assert_eq!(last.made_bytes(), EncodedCommands::one(&commands[0]).made_bytes());
     }
 
     #[test]

@@ -80,6 +80,8 @@ impl Command {
     pub fn job_to_end(&self) -> Option<&JobId> {
         match self.inner() {
             Self::Cancel(cancel) => Some(&cancel.job),
+            Self::CancelLate(cancel) => Some(&cancel.holding.job),
+            Self::Proceed(proceed) => Some(&proceed.holding.job),
             Self::Fail(fail) => Some(&fail.holding.job),
             Self::Release(release) => Some(&release.holding.job),
             Self::ReleaseWith(with) => Some(&with.release.holding.job),
