@@ -88,7 +88,7 @@ fn seeds_of(version: u32) -> Range<u64> {
         7 => (21_000, 4 * SEEDS / 5),
         8 => (26_000, 9 * SEEDS / 5),
         9 => (31_000, 11 * SEEDS / 5),
-        10 => (36_000, 11 * SEEDS / 5),
+        10 => (36_000, 18 * SEEDS / 5),
         _ => panic!("choose seeds for version {version}"),
     };
     first..first + count
