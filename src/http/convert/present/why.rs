@@ -165,7 +165,13 @@ fn explain(
         ),
         WaitReason::Dependencies { open, count, some } => {
             let mut text = dependencies(open, *count, *some);
-            if open.iter().any(|(_, state)| state.is_some_and(JobState::is_terminal)) {
+            let mut states = open.iter().filter_map(|(_, state)| *state);
+            if states.clone().any(|state| state == JobState::Completed) {
+                text.push_str(
+                    "; the cluster is still passing completed ones on to their dependents",
+                );
+            }
+            if states.any(|state| state.is_terminal() && state != JobState::Completed) {
                 let ignore = RemedyCommand::on("retry", &waits.job).flag("--ignore-dependencies");
                 text = format!(
                     "{text}; retry or move back what has failed or expired, or run {ignore}"
