@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use raft::{Peer, Replica};
 use tokio::{
+    sync::watch,
     task::JoinSet,
     time::{Instant, sleep},
 };
@@ -112,7 +113,9 @@ impl ClockSkewMonitor {
     /// own clock is far off.
     pub(super) async fn watch(self: Arc<Self>) {
         let mut reminded_at: Option<Instant> = None;
+        let mut status = self.replica.status();
         loop {
+            status.mark_unchanged();
             let before = self.health.wall_clock();
             let now = self.compare(before).await;
             self.replica.stand_aside(now.is_aside);
@@ -133,7 +136,7 @@ impl ClockSkewMonitor {
             tokio::select! {
                 biased;
                 () = self.health.clock_wanted() => {}
-                () = sleep(CHECK_INTERVAL) => {}
+                () = next_comparison(&mut status, self.clock.is_known()) => {}
             }
         }
     }
@@ -183,6 +186,16 @@ impl ClockSkewMonitor {
         let Ok(Response::WallClock { wall_ms }) = response else { return None };
         let mine_ms = asked_ms.saturating_add(whole_ms(round_trip / 2));
         Some(difference_ms(wall_ms, mine_ms))
+    }
+}
+
+/// Waits until the clocks are compared again. A node that doesn't know the present compares as soon as it becomes a voter or
+/// finds a leader. Otherwise it might have to do so in a failover, and wait for the response of the leader that hangs.
+async fn next_comparison(status: &mut watch::Receiver<raft::Status>, knows_present: bool) {
+    tokio::select! {
+        biased;
+        Ok(()) = status.changed(), if !knows_present => {}
+        () = sleep(CHECK_INTERVAL) => {}
     }
 }
 
@@ -254,6 +267,17 @@ mod tests {
             ClockSkew { ahead_ms: Some(0), is_aside: false },
             "two of three agree"
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_that_lacks_the_present_compares_when_its_status_changes() {
+        let (sender, mut status) = watch::channel(raft::Status::default());
+        for (knows_present, expected) in [(false, Duration::ZERO), (true, CHECK_INTERVAL)] {
+            sender.send_modify(|status| status.term += 1);
+            let began = Instant::now();
+            next_comparison(&mut status, knows_present).await;
+            assert_eq!(began.elapsed(), expected);
+        }
     }
 
     #[test]
