@@ -85,7 +85,12 @@ impl ClientSocket {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         // Boxed, so that a connection doesn't keep its size.
-        let socket = Box::pin(TlsAcceptor::from(tls.config()).accept(socket)).await?;
+        let handshake = Box::pin(TlsAcceptor::from(tls.config()).accept(socket));
+        let socket = if is_own_client {
+            server.overload.watch(handshake, || server.handle.note_busy()).await?
+        } else {
+            handshake.await?
+        };
         Ok(Self::Tls(Box::new(socket)))
     }
 

@@ -22,7 +22,7 @@ use super::http_metrics::HttpMetrics;
 use crate::node::{CallerId, NotAppliedReason, SharedLimit};
 
 /// A wait of this length shows that the server is short of CPU time.
-const LONG_WAIT: Duration = Duration::from_millis(150);
+pub(super) const LONG_WAIT: Duration = Duration::from_millis(150);
 /// How many adds start in a round, beside one handshake, for every two threads.
 const ADDS_PER_ROUND: usize = 16;
 /// A request counts as one more add for each of so many bytes.
