@@ -26,7 +26,8 @@ Examples:
   queue errors --ended-since 03:00
   queue retry --error-group 5408370f14f8b8ad --all
 
-Errors that differ only in words with digits form one group; `#` stands for these words.";
+Errors that differ only in words with digits form one group; `#` stands for these words.
+Of a stack trace, only the message, the root cause and the innermost frame count.";
 
 /// Show the errors of failed jobs, the most frequent first; prints `id count error`.
 #[derive(Debug, Args)]

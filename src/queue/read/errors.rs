@@ -1,4 +1,4 @@
-//! Groups errors that differ only in numbers and ids.
+//! Groups errors that differ only in numbers and ids. Of a stack trace, only the message and the innermost frame count.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -7,11 +7,13 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::{
     AttemptEnd, Filter, JobId, JobNumber, JobView, QueueName, State, WallMs, WorkType,
     model::job::{Job, Phase},
-    read::{escapes::without_escapes, query::error_of},
+    read::{escapes::without_escapes, query::error_of, traces},
 };
 
-/// The number of characters of an error that count for its group.
+/// The number of characters of a masked message or frame that count for its group.
 const CHARACTERS_MAX: usize = 300;
+/// The most errors that one search step groups. Each may have 16 KiB.
+const ERRORS_PER_STEP: usize = 1_000;
 
 /// Jobs whose errors differ only in numbers and ids.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,25 +57,52 @@ pub struct ErrorsPage {
 /// Returns an error text with `#` in place of each word that contains a digit. Leaves out escape sequences: their
 /// digits would become part of the next word.
 fn pattern_of(error: &str) -> String {
-    masked(error, |_| false)
+    masked(error, "", |_| false)
 }
 
-/// The same, but keeps the words with digits that `keeps` accepts.
-fn masked(error: &str, mut keeps: impl FnMut(&str) -> bool) -> String {
-    let is_in_word = |letter: char| letter.is_alphanumeric() || matches!(letter, '_' | '-');
-    let mut pattern = String::with_capacity(error.len().min(CHARACTERS_MAX));
-    let mut word = String::new();
-    for letter in without_escapes(error).take(CHARACTERS_MAX).chain([' ']) {
-        if is_in_word(letter) {
-            word.push(letter);
-            continue;
-        }
-        let has_digit = word.chars().any(|letter| letter.is_ascii_digit());
-        pattern.push_str(if has_digit && !keeps(&word) { "#" } else { &word });
-        word.clear();
-        pattern.push(letter);
+/// The same, but keeps the words with digits that `keeps` accepts, and marks each cut with `ellipsis`.
+fn masked(error: &str, ellipsis: &str, mut keeps: impl FnMut(&str) -> bool) -> String {
+    let Some(parts) = parts_of_trace(error) else { return masked_part(error, ellipsis, keeps) };
+    let parts: Vec<_> = parts.iter().map(|part| masked_part(part, ellipsis, &mut keeps)).collect();
+    parts.join("\n")
+}
+
+fn parts_of_trace(error: &str) -> Option<Vec<String>> {
+    if error.contains('\x1b') {
+        traces::identifying_parts(&without_escapes(error).collect::<String>())
+    } else {
+        traces::identifying_parts(error)
     }
+}
+
+/// Counts a word with digits as one character, so that the cut doesn't depend on the length of a number.
+fn masked_part(text: &str, ellipsis: &str, mut keeps: impl FnMut(&str) -> bool) -> String {
+    let is_in_word = |letter: &char| letter.is_alphanumeric() || matches!(letter, '_' | '-');
+    let mut letters = without_escapes(text).peekable();
+    let mut pattern = String::new();
+    let mut left = CHARACTERS_MAX;
+    let mut is_cut = false;
+
+    while left > 0 && letters.peek().is_some() {
+        let word: String = std::iter::from_fn(|| letters.next_if(is_in_word)).collect();
+        if word.is_empty() {
+            pattern.extend(letters.next());
+            left -= 1;
+        } else if word.contains(|letter: char| letter.is_ascii_digit()) {
+            pattern.push_str(if keeps(&word) { &word } else { "#" });
+            left -= 1;
+        } else {
+            let length = word.chars().count();
+            pattern.extend(word.chars().take(left));
+            is_cut = length > left;
+            left = left.saturating_sub(length);
+        }
+    }
+
     pattern.truncate(pattern.trim_end().len());
+    if is_cut || letters.next().is_some() {
+        pattern.push_str(ellipsis);
+    }
     pattern
 }
 
@@ -105,15 +134,14 @@ pub(crate) fn group_of(error: &str) -> u64 {
 }
 
 impl ErrorGroup {
-    /// A text that is true of every job: their error, with `#` in place of each word that differs.
+    /// A text that is true of every job: their error, or its message and innermost frame, with `#` in place of each word that differs.
     pub fn label(&self) -> String {
-        if self.is_uniform {
+        if self.is_uniform && parts_of_trace(&self.error).is_none() {
             return self.error.to_string();
         }
         let mut numbers = self.numbers.iter();
         let keeps = |word: &str| numbers.next().is_some_and(|it| it.as_deref() == Some(word));
-        let is_cut = without_escapes(&self.error).nth(CHARACTERS_MAX).is_some();
-        masked(&self.error, keeps) + if is_cut { "…" } else { "" }
+        masked(&self.error, "…", keeps)
     }
 
     /// Notes the error of further jobs, with their words with digits.
@@ -147,11 +175,11 @@ impl State {
     /// one search step.
     pub fn errors(&self, filter: &Filter, after: Option<JobNumber>) -> ErrorsPage {
         let mut groups = ErrorGroups::new();
-        let next = self.look_through(filter, after, usize::MAX, |job| {
+        let next = self.look_through(filter, after, ERRORS_PER_STEP, |job| {
             let Phase::Ended(ending) = job.phase else { return };
             let Some(error) = failure_of(job) else { return };
             let mut numbers = Vec::new();
-            let pattern = masked(&error, |word| {
+            let pattern = masked(&error, "", |word| {
                 numbers.push(Some(word.to_owned()));
                 false
             });
@@ -199,6 +227,12 @@ mod tests {
         }
         assert_ne!(group_of("timeout"), group_of("time-out"));
         assert_eq!(pattern_of("HTTP 503 from api-2 (retry-after)"), "HTTP # from # (retry-after)");
+    }
+
+    #[test]
+    fn the_length_of_a_number_does_not_move_the_cut() {
+        let error = |order: u64| format!("order {order} {}", "is still unpaid ".repeat(40));
+        assert_eq!(group_of(&error(7)), group_of(&error(1_234_567)));
     }
 
     #[test]

@@ -10,5 +10,6 @@ pub(crate) mod pins;
 pub(crate) mod query;
 pub(crate) mod saved;
 mod search;
+mod traces;
 pub(crate) mod weight;
 pub(crate) mod why;
