@@ -514,7 +514,9 @@ fn code(rejection: &Rejection) -> &'static str {
         | Rejection::TokenNotFound { .. } => "not_found",
         Rejection::StaleToken { .. } => "stale_token",
         Rejection::StaleSession { .. } => "stale_session",
-        Rejection::WrongState { .. } | Rejection::Saved { .. } => "wrong_state",
+        Rejection::WrongState { .. }
+        | Rejection::Saved { .. }
+        | Rejection::PreconditionFailed { .. } => "wrong_state",
         Rejection::JobIdConflict { .. }
         | Rejection::RequestIdConflict
         | Rejection::TokenExists { .. } => "id_conflict",

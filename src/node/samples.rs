@@ -140,6 +140,7 @@ fn name(command: &Command) -> &'static str {
         Command::AddChildren(_) => "add_children",
         Command::EvictRows(_) => "evict_rows",
         Command::Proceed(_) => "proceed",
+        Command::OperateIf(..) => "operate_if",
         Command::Operate(operation) => match operation.action {
             Action::RetryJob(_) => "retry_job",
             Action::RetryJobs(_) => "retry_jobs",
@@ -451,7 +452,7 @@ pub(super) fn one_of_each() -> Vec<(&'static str, Command)> {
         names: vec!["n".parse().unwrap()],
         dependencies: queue::Dependencies::Ignore,
     })]);
-    let commands = commands.chain([proceed()]);
+    let commands = commands.chain([proceed(), operate_if()]);
     commands.map(|command| (name(&command), command)).collect()
 }
 
@@ -560,6 +561,12 @@ fn commands_since_8() -> [Command; 11] {
         })),
         Command::EvictRows(queue::SetId { parent: JobNumber(1), rev: Rev(2) }),
     ]
+}
+
+fn operate_if() -> Command {
+    let request_id = RequestId::parse("r").unwrap();
+    let operation = Operation { request_id, action: Action::RetryJob(id("j")) };
+    Command::OperateIf(Box::new(operation), queue::Precondition::Has(queue::RecordVersion(7)))
 }
 
 fn proceed() -> Command {

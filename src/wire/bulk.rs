@@ -243,6 +243,9 @@ pub struct BulkRequest {
     /// Whether the call only shows what it would do. Default: `false`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
+    /// With `dry_run`: counts all matching jobs, whatever `limit` is, and adds `summary` to the response. Default: `false`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub summary: bool,
     /// The name of the person or program that does this. The `changes` of changed jobs show it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,
@@ -366,6 +369,7 @@ impl BulkRequest {
                 .value("ignore_dependencies", "true or false")?
                 .unwrap_or(false),
             dry_run: fields.value("dry_run", "true or false")?.unwrap_or(false),
+            summary: fields.value("summary", "true or false")?.unwrap_or(false),
             by: by(&mut fields)?,
             request_id: fields.request_id()?,
             change,
@@ -379,6 +383,9 @@ impl BulkRequest {
         }
         if request.ignore_dependencies && deed != BulkDeed::Retry {
             return Err(ApiError::invalid("ignore_dependencies", "is only for \"do\": \"retry\""));
+        }
+        if request.summary && !request.dry_run {
+            return Err(ApiError::invalid("summary", "requires `dry_run`"));
         }
         let changes = request.change.as_ref().is_some_and(|change| !change.are_none());
         match (request.deed == BulkDeed::Change, changes) {
@@ -425,6 +432,9 @@ pub struct BulkResponse {
     /// How many jobs met the conditions but were refused, for example because a dependency or a queue is gone. Absent if none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skipped: Option<u64>,
+    /// What else the action would change, if the request asked for that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub summary: Option<BulkSummary>,
     /// Whether the call only showed what it would do.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
@@ -433,6 +443,19 @@ pub struct BulkResponse {
     pub duplicate: bool,
     /// The revision of this response.
     pub rev: Rev,
+}
+
+/// When the jobs of a dry run were counted, and which other jobs would change with them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BulkSummary {
+    /// To act only on the counted jobs, send this as `where.unchanged_since_ms`, and stop after `count` jobs.
+    pub counted_at_ms: u64,
+    /// How many other jobs wait for these jobs, and would see them fail. Beyond 50,000 dependencies it is a lower bound.
+    pub dependents: u64,
+    /// The ids of the first dependents, at most 10.
+    pub dependent_ids: Vec<JobId>,
+    /// How many children of these jobs would be cancelled or retried with them, without their own descendants.
+    pub children: u64,
 }
 
 /// The response to `GET /work/count`.

@@ -81,7 +81,7 @@ codes! {
     StaleSession "stale_session" 409 Never No
         "The worker has a newer session, or this session was declared down. `details` has `current_session` and `down`.";
     WrongState "wrong_state" 409 Never No
-        "The call isn't possible in the job's state (`details.state`), the queue still has jobs (`details.unfinished`), or the cluster can't change its voters or leader in this way at the moment.";
+        "The call isn't possible in the job's state (`details.state`), the queue still has jobs (`details.unfinished`), `X-Queue-If-Version` no longer holds, or the cluster can't change its voters or leader in this way at the moment.";
     IdConflict "id_conflict" 409 Never No
         "The same `work_id` or `request_id` was already used with different content, or the name of an access token is taken.";
     DependencyCycle "dependency_cycle" 409 Never No

@@ -67,6 +67,9 @@ pub struct Past {
     /// Only jobs that ended before this time, in ms since the Unix epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ended_before_ms: Option<u64>,
+    /// Only jobs that weren't added, due, claimed, finished or changed after this time, in ms since the Unix epoch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unchanged_since_ms: Option<u64>,
 }
 
 /// The id of a group of errors that differ only in numbers and ids: 16 hexadecimal digits.
@@ -140,14 +143,19 @@ fn states(fields: &mut Fields<'_>) -> Result<Vec<JobState>, ApiError> {
 
 impl Past {
     /// The query parameters that are numbers.
-    pub(super) const NUMBERS: [&str; 4] =
-        ["added_before_ms", "added_since_ms", "ended_since_ms", "ended_before_ms"];
+    pub(super) const NUMBERS: [&str; 5] = [
+        "added_before_ms",
+        "added_since_ms",
+        "ended_since_ms",
+        "ended_before_ms",
+        "unchanged_since_ms",
+    ];
 
     /// The conditions as query parameters, not percent-encoded yet.
     pub fn parameters(&self) -> impl Iterator<Item = (&'static str, String)> {
         let text = |text: &Option<String>| text.clone();
         let number = |number: Option<u64>| number.map(|number| number.to_string());
-        let [added_before, added_since, ended_since, ended_before] = Self::NUMBERS;
+        let [added_before, added_since, ended_since, ended_before, unchanged_since] = Self::NUMBERS;
         [
             ("share", self.share.as_ref().map(ToString::to_string)),
             ("paused", self.paused.map(|it| it.to_string())),
@@ -159,13 +167,14 @@ impl Past {
             (added_since, number(self.added_since_ms)),
             (ended_since, number(self.ended_since_ms)),
             (ended_before, number(self.ended_before_ms)),
+            (unchanged_since, number(self.unchanged_since_ms)),
         ]
         .into_iter()
         .filter_map(|(name, value)| Some((name, value?)))
     }
 
     pub(super) fn of_fields(fields: &mut Fields<'_>) -> Result<Self, ApiError> {
-        let [added_before, added_since, ended_since, ended_before] = Self::NUMBERS;
+        let [added_before, added_since, ended_since, ended_before, unchanged_since] = Self::NUMBERS;
         Ok(Self {
             share: fields.name("share", ShareName::parse)?,
             paused: fields.boolean_parameter("paused")?,
@@ -177,6 +186,7 @@ impl Past {
             added_since_ms: fields.integer(added_since, 0..=TIME_MAX)?,
             ended_since_ms: fields.integer(ended_since, 0..=TIME_MAX)?,
             ended_before_ms: fields.integer(ended_before, 0..=TIME_MAX)?,
+            unchanged_since_ms: fields.integer(unchanged_since, 0..=TIME_MAX)?,
         })
     }
 }

@@ -19,7 +19,14 @@ const LIMIT_DEFAULT: u32 = 100;
 const KINDS: NonStringParameters = NonStringParameters {
     lists: &["state"],
     repeated: &["tag"],
-    numbers: &["limit", Past::NUMBERS[0], Past::NUMBERS[1], Past::NUMBERS[2], Past::NUMBERS[3]],
+    numbers: &[
+        "limit",
+        Past::NUMBERS[0],
+        Past::NUMBERS[1],
+        Past::NUMBERS[2],
+        Past::NUMBERS[3],
+        Past::NUMBERS[4],
+    ],
 };
 
 /// The conditions in the query of a list or a count of jobs. A job must meet all of them.

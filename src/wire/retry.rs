@@ -34,8 +34,8 @@ pub struct RetryRequest {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1))]
     pub only: Vec<StepName>,
-    /// With `work_id`: retries even if that could undo a refund or another compensation. Default: `false`, so such a retry gets
-    /// `wrong_state` with `details.field` set to `force`.
+    /// With `work_id`: retries even a completed job, or if that could undo a refund or another compensation. Default: `false`,
+    /// so such a retry gets `wrong_state` with `details.field` set to `force`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub force: bool,
     /// Whether the call only shows what it would do. Default: `false`.

@@ -19,8 +19,11 @@ const QUEUES_MAX: usize = 100;
 const STEPS_MAX: u64 = 400;
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
-const KINDS: NonStringParameters =
-    NonStringParameters { lists: &["queue"], repeated: &[], numbers: &["steps", "step_ms"] };
+const KINDS: NonStringParameters = NonStringParameters {
+    lists: &["queue"],
+    repeated: &[],
+    numbers: &["steps", "step_ms", "until_ms"],
+};
 
 /// The query of `GET /rates`.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema)]
@@ -179,9 +182,11 @@ pub struct UsageQuery {
     pub by: UsageBy,
     /// The length of a period. Default: `day`.
     pub step: UsageStep,
-    /// The number of periods. The last period includes the current time. Default: 24 hours, or 30 days.
+    /// The number of periods. Default: 24 hours, or 30 days.
     #[schemars(range(min = 1, max = STEPS_MAX))]
     pub steps: Option<u64>,
+    /// A time in the last period, in ms since the Unix epoch. Default: the current time.
+    pub until_ms: Option<u64>,
     /// Limits `periods`, and the lines of CSV, to this name.
     pub name: Option<String>,
     /// The format of the response. Default: `json`.
@@ -201,6 +206,7 @@ impl UsageQuery {
             by: fields.value("by", "`queue`, `type` or `share`")?.unwrap_or_default(),
             step: fields.value("step", "`hour` or `day`")?.unwrap_or_default(),
             steps: fields.integer("steps", 1..=STEPS_MAX)?,
+            until_ms: fields.integer("until_ms", 0..=(1 << 53) - 1)?,
             name: fields.value("name", "a string")?,
             format: fields.value("format", "`json` or `csv`")?.unwrap_or_default(),
             freshness: freshness(&mut fields)?,

@@ -212,7 +212,9 @@ async fn a_completed_workflow_starts_over_only_with_force() {
 
     let plain = claimed(&site, "plain").await;
     site.settle("complete", &plain, json!({})).await;
-    assert_eq!(retry(&site, "plain", &[]).await.status, 200);
+    assert_eq!(retry(&site, "plain", &[]).await.failed(409, "wrong_state")["field"], "force");
+    let in_bulk = site.call("/work/retry", json!({"queue": "plain", "state": "completed"})).await;
+    assert_eq!(in_bulk["count"], 1, "without steps, a filter that names the state is enough");
 }
 
 #[tokio::test(flavor = "multi_thread")]

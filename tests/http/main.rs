@@ -36,6 +36,7 @@ mod overload;
 mod overview;
 mod peers;
 mod placement;
+mod preconditions;
 mod problems;
 mod proceed;
 mod queues;

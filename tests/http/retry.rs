@@ -23,7 +23,9 @@ async fn a_retried_job_has_a_fresh_count_of_attempts_and_its_history() {
     let site = TestNode::start().await;
     for state in ["completed", "failed", "cancelled", "expired"] {
         site.end(state, state).await;
-        let retried = site.call("/work/retry", json!({"work_id": state})).await;
+        let retried = site
+            .call("/work/retry", json!({"work_id": state, "force": state == "completed"}))
+            .await;
         let rev = &retried["rev"];
         let expected = json!({"status": "retried", "count": 1, "work_ids": [state],
             "dry_run": false, "rev": rev});

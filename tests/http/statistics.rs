@@ -116,3 +116,27 @@ async fn steps_that_are_not_kept_are_refused() {
         assert!(error["error"].as_str().unwrap().contains(way_out), "{error}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn usage_counts_a_dead_letter_as_failed_and_can_end_in_the_past() {
+    let site = TestNode::start().await;
+    site.until_upgraded().await;
+    site.put("/queues/default", r#"{"dead_letters_to": "dead", "dead_letters_after": 1}"#).await;
+    site.add(json!({"work_id": "j"})).await;
+    site.settle("fail", &site.claim().await, json!({})).await;
+
+    let usage = site.get("/usage?step=day&steps=2").await.json();
+    let row = &usage["rows"][0];
+    assert_eq!(
+        (&row["name"], &row["jobs"], &row["failed"]),
+        (&json!("default"), &json!(1), &json!(1))
+    );
+
+    let until_ms = usage["from_ms"].as_u64().unwrap() - 1;
+    let earlier = site.get(&format!("/usage?step=day&steps=31&until_ms={until_ms}")).await.json();
+    assert_eq!(earlier["from_ms"], until_ms + 1 - 31 * 86_400_000);
+    assert_eq!(earlier["rows"], json!([]));
+    site.get(&format!("/usage?step=day&steps=400&until_ms={until_ms}"))
+        .await
+        .failed(400, "invalid_argument");
+}

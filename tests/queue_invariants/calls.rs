@@ -221,7 +221,7 @@ pub(crate) fn first_version_of(command: &Command) -> u32 {
     match command {
         Command::Within(within) => first_version_of(&within.command),
         Command::Operate(operation) => first_version_of_action(&operation.action),
-        Command::Proceed(_) => 10,
+        Command::Proceed(_) | Command::OperateIf(..) => 10,
         Command::SignalWith { .. }
         | Command::WaitWith(_)
         | Command::Send(_)

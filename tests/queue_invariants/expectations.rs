@@ -65,6 +65,8 @@ pub(crate) enum Invariant {
     SuspectsRunApart,
     /// S36: while a cancelled job may still run, no parent goes on, and no dependent or job of the group of it or of an ancestor.
     CancelledRunsEndFirst,
+    /// S37: a change that expects a job as it was before its last delivery changes nothing.
+    OutdatedChangesFail,
 }
 
 /// The earliest time at which the work of an add may expire.

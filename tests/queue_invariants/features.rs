@@ -100,6 +100,7 @@ pub(crate) fn of_command(command: &Command) -> Vec<Feature> {
         }
         Command::Within(within) => and(Feature::Tokens, of_command(&within.command)),
         Command::Operate(operation) => of_action(&operation.action),
+        Command::OperateIf(operation, _) => of_action(&operation.action),
         Command::AddChildren(it) => {
             and(Feature::Children, of_jobs(&it.add.jobs, &it.add.conditions))
         }

@@ -85,6 +85,8 @@ struct Run {
     /// The leases of cancelled jobs whose handlers haven't reported.
     cancelled: Vec<LeaseRef>,
     calls: Vec<Call>,
+    /// The version at which an operator last read each job, and the job's deliveries until then.
+    read_versions: BTreeMap<usize, (RecordVersion, usize)>,
     sent: BTreeSet<Feature>,
     adds: usize,
     requests: usize,
@@ -208,8 +210,31 @@ impl Run {
     }
 
     fn operate(&mut self, action: Action) -> bool {
-        let command = Command::Operate(Operation { request_id: self.request_id(), action });
+        let version = action.record().and_then(|record| self.state.version_of(&record));
+        let operation = Operation { request_id: self.request_id(), action };
+        let command = match version {
+            Some(version) => Command::OperateIf(Box::new(operation), Precondition::Has(version)),
+            None => Command::Operate(operation),
+        };
         self.call(vec![command], vec![]).is_some()
+    }
+
+    /// Tries to change a job as an operator who read it at an earlier call, if it was delivered since.
+    fn change_outdated(&mut self, position: usize) {
+        let job = self.users.jobs[position].add.job.id.clone();
+        let Some(version) = self.state.version_of(&RecordName::Job(job.clone())) else { return };
+        let deliveries = self.deliveries.iter().filter(|it| it.job == position).count();
+        let earlier = self.read_versions.insert(position, (version, deliveries));
+        let Some((outdated, _)) = earlier.filter(|(_, before)| *before < deliveries) else {
+            return;
+        };
+
+        let change = JobChange { priority: Some(1), ..JobChange::default() };
+        let action = Action::ChangeJob(Box::new(ChangeJob { job, change, by: None }));
+        let operation = Box::new(Operation { request_id: self.request_id(), action });
+        let reply = self.send(vec![Command::OperateIf(operation, Precondition::Has(outdated))]);
+        let invariant = Invariant::OutdatedChangesFail;
+        self.users.require_of(position, invariant, reply.is_none(), "took an outdated change");
     }
 
     fn wait_until(&mut self, end: u64) {
@@ -518,6 +543,7 @@ impl Run {
 
     fn on_job(&mut self, position: usize, action: JobAction) {
         let Some(position) = position.checked_rem(self.users.jobs.len()) else { return };
+        self.change_outdated(position);
         let (id, source) =
             (self.users.jobs[position].add.job.id.clone(), self.users.jobs[position].source);
         let change =

@@ -27,6 +27,7 @@ mod marks;
 mod operations;
 mod pages;
 mod path;
+mod preconditions;
 mod purge;
 mod queues;
 mod rates;
@@ -84,6 +85,7 @@ pub(crate) struct Model {
     cancelled_runs: Vec<cancelled_runs::CancelledRun>,
     /// The parents whose descendants are being cancelled, with their lines.
     cancelled_parents: BTreeSet<(JobId, Vec<cancelled_runs::Line>)>,
+    read_versions: BTreeMap<queue::RecordVersion, preconditions::Contents>,
     /// In the order of burial.
     pub(crate) graves: Vec<Grave>,
     pub(crate) retention: u64,
@@ -336,6 +338,7 @@ impl Model {
             sets: Vec::new(),
             cancelled_runs: Vec::new(),
             cancelled_parents: BTreeSet::new(),
+            read_versions: BTreeMap::new(),
             graves: Vec::new(),
             retention: limits.retention_ms,
             former_retentions: Vec::new(),
@@ -467,7 +470,8 @@ impl Model {
                 Ok(CommandReply::ShortageSet)
             }
             Command::Cancel(cancel) => self.cancel(&cancel.job),
-            Command::Operate(operation) => self.operate(operation),
+            Command::Operate(operation) => self.operate(operation, None),
+            Command::OperateIf(operation, expected) => self.operate(operation, Some(*expected)),
             Command::WorkerDown(down) => self.worker_down(down),
             Command::Switch(queue::Version(version)) => {
                 let once =

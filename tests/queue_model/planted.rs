@@ -298,6 +298,8 @@ pub(crate) enum Rule {
     GroupsAwaitDescendants,
     GroupsAwaitSweeps,
     SchedulesKeepTheirQueue,
+    // The runs of `preconditions` notice it.
+    PreconditionsHold,
     // The runs of `many_shares` notice these two.
     LimitsChangeInSteps,
     ClaimsAwaitLowerLimits,

@@ -838,6 +838,7 @@ fn name_of(rejection: &Rejection) -> String {
         Rejection::ScheduleNotFound { .. } => "schedule not found".into(),
         Rejection::TokenNotFound { .. } => "token not found".into(),
         Rejection::Saved { reason, .. } => format!("refused: {reason:?}"),
+        Rejection::PreconditionFailed { .. } => "precondition failed".into(),
         Rejection::TokenExists { .. } => "token exists".into(),
         Rejection::QueueNotEmpty { .. } => "queue not empty".into(),
         Rejection::StaleSession { is_down: true, .. } => "stale session that is down".into(),

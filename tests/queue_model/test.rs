@@ -16,6 +16,7 @@ mod looks;
 mod many_shares;
 mod model;
 mod planted;
+mod preconditions;
 mod tally;
 
 use std::{

@@ -79,6 +79,7 @@ mod tests {
                 added_since_ms: Some(2),
                 ended_since_ms: Some(1),
                 ended_before_ms: Some(4),
+                unchanged_since_ms: Some(5),
             },
             limit: 7,
             after: Some("c1-1f".into()),

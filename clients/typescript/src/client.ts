@@ -128,7 +128,7 @@ export interface RetryOptions {
   from?: string;
   /** Runs these failed steps or child sets again, and keeps all else. */
   only?: string | readonly string[];
-  /** Retries even if that could undo a compensation, such as a refund: false. */
+  /** Retries even a completed job, or if that could undo a compensation, such as a refund: false. */
   force?: boolean;
 }
 

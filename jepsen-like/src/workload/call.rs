@@ -80,9 +80,9 @@ impl Call {
         Self { job: Some(job.to_owned()), ..call }
     }
 
-    /// Retries a job.
+    /// Retries a job, even a completed one.
     pub fn retry(job: &str, request: &str) -> Self {
-        let body = json!({"work_id": job, "request_id": request});
+        let body = json!({"work_id": job, "force": true, "request_id": request});
         let call = Self::new(OperationKind::Retry, "/work/retry".to_owned(), body);
         Self { job: Some(job.to_owned()), request: Some(request.to_owned()), ..call }
     }

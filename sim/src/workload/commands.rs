@@ -222,6 +222,7 @@ fn kind(command: &Command) -> &'static str {
         },
         Command::Announce(_) => "`announce`",
         Command::Operate(operation) => kind_of_action(&operation.action),
+        Command::OperateIf(operation, _) => kind_of_action(&operation.action),
         Command::Within(_) => "a command for some queues",
         Command::Claim(_) | Command::ClaimWith(_) => unreachable!("claims go another way"),
         Command::WorkerDown(_)

@@ -65,12 +65,13 @@ const KEY: HeaderName = HeaderName::from_static("x-dashboard-key");
 /// The files of the page. They need no key, as they need no token at a server.
 const FILES: [&str; 3] = ["/", "/dashboard.css", "/dashboard.js"];
 /// The headers of a browser that a server gets.
-const FORWARDED: [HeaderName; 5] = [
+const FORWARDED: [HeaderName; 6] = [
     ACCEPT,
     ACCEPT_ENCODING,
     IF_NONE_MATCH,
     HeaderName::from_static("idempotency-key"),
     HeaderName::from_static("last-event-id"),
+    HeaderName::from_static("x-queue-if-version"),
 ];
 
 type Body = Either<Incoming, Full<Bytes>>;

@@ -50,6 +50,9 @@ pub(crate) struct FilterArgs {
     /// Select jobs that ended before this time.
     #[arg(long, value_name = "WHEN", value_parser = moment)]
     ended_before: Option<u64>,
+    /// Leave out jobs that were added, became due, were claimed, ended or were changed after this time.
+    #[arg(long, value_name = "WHEN", value_parser = moment)]
+    unchanged_since: Option<u64>,
 }
 
 /// Requires a job's id or at least one condition.
@@ -67,6 +70,7 @@ pub(crate) fn job_or_filter() -> ArgGroup {
         "added_since",
         "ended_since",
         "ended_before",
+        "unchanged_since",
     ];
     ArgGroup::new("which").arg("work_id").args(found_by).multiple(true).required(true)
 }
@@ -95,6 +99,7 @@ impl FilterArgs {
             added_since_ms: self.added_since,
             ended_since_ms: self.ended_since,
             ended_before_ms: self.ended_before,
+            unchanged_since_ms: self.unchanged_since,
         }
     }
 

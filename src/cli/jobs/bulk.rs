@@ -98,9 +98,11 @@ pub(super) struct BulkOperation {
 }
 
 impl BulkOperation {
-    /// The action on jobs in any state that allows it, as for a single job.
+    /// The action on jobs in any state that allows it without force, as for a single job.
     pub(super) fn of_any_state(deed: BulkDeed) -> Self {
-        let states = JobState::ALL.into_iter().filter(|state| deed.is_for(*state)).collect();
+        let needs_force = |state| deed == BulkDeed::Retry && state == JobState::Completed;
+        let is_allowed = |state: &JobState| deed.is_for(*state) && !needs_force(*state);
+        let states = JobState::ALL.into_iter().filter(is_allowed).collect();
         Self::new(deed, JobFilter { states, ..JobFilter::default() })
     }
 
@@ -303,6 +305,7 @@ impl BulkOperation {
             limit: self.round_max(),
             after: None,
             dry_run,
+            summary: false,
             by: self.by.clone(),
             ignore_dependencies: self.ignore_dependencies,
             request_id: None,

@@ -36,13 +36,13 @@ Examples:
 
 More than 100 jobs require --all or --limit. `queue errors` shows the errors of failed jobs.
 Retrying a batch also retries its unsuccessful children. So does retrying a parent, unless it has
-acted on their failure.
+acted on their failure. A completed job requires --force, or --state completed with a filter.
 
 A retry that could undo a compensation, such as a refund, is refused, or skipped in bulk. That is
 one that discards an outcome after which the job began other steps, repeats a completed workflow,
 or runs a child whose parent has gone on without it. Add a new job instead.";
 
-/// Run failed or other finished jobs again, with all their attempts.
+/// Run failed, cancelled or expired jobs again, with all their attempts.
 ///
 /// Prints the job ids if you give one id or only `--queue`, and otherwise the number of jobs. A terminal shows the number.
 #[derive(Debug, Args)]
@@ -78,7 +78,7 @@ pub(crate) struct RetryArgs {
     #[arg(long, value_name = "NAME", value_parser = StepName::parse, requires = "work_id",
           conflicts_with_all = ["more", "filter", "from", "fresh"])]
     only: Vec<StepName>,
-    /// Retry even if that could undo a compensation. This can ship a refunded order.
+    /// Retry even a completed job, or if that could undo a compensation. This can ship a refunded order.
     #[arg(long, requires = "work_id", conflicts_with_all = ["more", "filter"])]
     force: bool,
     #[command(flatten)]

@@ -48,6 +48,7 @@ impl UsageArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         let mut all = [UsageBy::Queue, UsageBy::Type, UsageBy::Share].into_iter();
         let query = UsageQuery {
+            until_ms: None,
             by: all.find(|by| by.as_str() == self.by).unwrap_or_default(),
             step: if self.hours.is_some() { UsageStep::Hour } else { UsageStep::Day },
             steps: self.hours.or(self.days),

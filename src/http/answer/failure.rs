@@ -6,8 +6,8 @@ use super::response::Failure;
 use crate::{
     node::{DiskShortage, Handle, NotAppliedReason, SHORTAGE_RETRY_AFTER_MS, Unavailable},
     queue::{
-        CommandReply, JobId, MESSAGE_BYTES_MAX, MESSAGES_MAX, Outcome, Rejection, Rev,
-        SAVED_BYTES_MAX, SAVED_NAMES_MAX, SavedRefusal,
+        CommandReply, JobId, JobState, MESSAGE_BYTES_MAX, MESSAGES_MAX, Outcome, Precondition,
+        RecordName, Rejection, Rev, SAVED_BYTES_MAX, SAVED_NAMES_MAX, SavedRefusal,
     },
     wire::{ApiError, Code},
 };
@@ -47,6 +47,32 @@ fn invalid(field: &str, reason: &str) -> ApiError {
     }
     let error = format!("`payload` {reason}. Raise that limit, or send a reference instead.");
     ApiError::new(Code::PayloadTooLarge, error).with("field", field)
+}
+
+fn failed_precondition(
+    record: &RecordName,
+    expected: Precondition,
+    state: Option<JobState>,
+) -> ApiError {
+    let (subject, key, name) = match record {
+        RecordName::Job(job) => ("Job", "work_id", job.as_str()),
+        RecordName::Queue(queue) => ("Queue", "queue", queue.as_str()),
+        RecordName::Schedule(schedule) => ("Schedule", "schedule", schedule.as_str()),
+    };
+    let cause = match (expected, state) {
+        (Precondition::Absent, _) => "already exists".to_owned(),
+        (Precondition::Has(_), None) => "has changed since you read it".to_owned(),
+        (Precondition::Has(_), Some(state)) => {
+            format!("has changed since you read it, and is now {}", state.as_str())
+        }
+    };
+
+    let error = format!("{subject} {name} {cause}. This request changed nothing.");
+    let error = ApiError::new(Code::WrongState, error).with("field", "X-Queue-If-Version");
+    match state {
+        Some(state) => error.with(key, name).with("state", json!(state)),
+        None => error.with(key, name),
+    }
 }
 
 /// The entry of the error table for a rejection. The state is unchanged after any rejection.
@@ -90,6 +116,9 @@ fn rejected(rejection: Rejection, shape: SingleOrBatch) -> ApiError {
         }
         Rejection::Saved { job, state, reason } => {
             refused_by_saved(&job, reason).with("work_id", job.as_str()).with("state", json!(state))
+        }
+        Rejection::PreconditionFailed { record, expected, state } => {
+            failed_precondition(&record, expected, state)
         }
         Rejection::RequestIdConflict => {
             let error =

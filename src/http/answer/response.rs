@@ -17,13 +17,14 @@ use serde::Serialize;
 use super::encoding::SUPPORTED;
 use crate::{
     http::connection::{Activity, Body, FullBody, UndeliveredJobs},
-    queue::Rev,
+    queue::{RecordVersion, Rev},
     wire::{ApiError, Code, Freshness},
 };
 
 pub(crate) const X_QUEUE_REV: HeaderName = HeaderName::from_static("x-queue-rev");
 const X_SHOULD_RETRY: HeaderName = HeaderName::from_static("x-should-retry");
 const X_QUEUE_CONSISTENCY: HeaderName = HeaderName::from_static("x-queue-consistency");
+const X_QUEUE_VERSION: HeaderName = HeaderName::from_static("x-queue-version");
 const JSON: &str = "application/json";
 
 /// The HTTP response that hyper sends.
@@ -36,6 +37,7 @@ pub(crate) struct Reply {
     json: Vec<u8>,
     rev: Option<Rev>,
     freshness: Freshness,
+    version: Option<RecordVersion>,
     delivery: Option<(Arc<Activity>, UndeliveredJobs)>,
 }
 
@@ -47,8 +49,14 @@ impl Reply {
             json: serde_json::to_vec(body).expect("a response has string keys and serializes"),
             rev: None,
             freshness: Freshness::Linearizable,
+            version: None,
             delivery: None,
         }
+    }
+
+    /// Names the version of the job, queue or schedule that the reply shows.
+    pub(crate) fn with_version(self, version: Option<RecordVersion>) -> Self {
+        Self { version, ..self }
     }
 
     pub(crate) fn at(self, rev: Rev) -> Self {
@@ -75,6 +83,10 @@ impl From<Reply> for Response {
         let mut response = response(reply.status, JSON, Either::Left(body), reply.rev);
         let freshness = HeaderValue::from_static(reply.freshness.as_str());
         response.headers_mut().insert(X_QUEUE_CONSISTENCY, freshness);
+        if let Some(RecordVersion(version)) = reply.version {
+            let digits = HeaderValue::try_from(format!("{version:016x}")).expect("it is ASCII");
+            response.headers_mut().insert(X_QUEUE_VERSION, digits);
+        }
         response
     }
 }

@@ -19,12 +19,12 @@ use crate::{
     node::{Consistency, ValueAtRevision},
     queue::{
         self, Action, BulkAction, BulkCommand, ChangeJob, Dependencies, ErrorGroups, Filter,
-        JOBS_AT_ONCE, JobChange, JobId, JobNumber, JobState, Rejection, Rev, State,
+        JOBS_AT_ONCE, JobChange, JobId, JobNumber, JobState, Rejection, RetryHazard, Rev, State,
     },
     wire::{
-        BulkAmong, BulkDeed, BulkDone, BulkRequest, BulkResponse, ChangeRequest, ChangeResponse,
-        CountQuery, CountResponse, Cursor, ErrorGroup, ErrorGroupId, ErrorsResponse, ListQuery,
-        StateCounts,
+        BulkAmong, BulkDeed, BulkDone, BulkRequest, BulkResponse, BulkSummary, ChangeRequest,
+        ChangeResponse, CountQuery, CountResponse, Cursor, ErrorGroup, ErrorGroupId,
+        ErrorsResponse, ListQuery, StateCounts,
     },
 };
 
@@ -76,6 +76,10 @@ pub(super) async fn bulk(mut call: Call) -> Result<Reply, Failure> {
     }
     filter.states.extend(unblocks.then_some(JobState::Blocked));
     filter = filter.retrying(retrying);
+    if request.summary {
+        return summarize(&call, filter, &action, status).await;
+    }
+
     let after = request.after.map(|Cursor(number)| number);
     let limit = request.limit.min(JOBS_AT_ONCE) as usize;
     let mut found = find(&call, &mut filter, (&action, request.dry_run), after, limit).await?;
@@ -90,6 +94,7 @@ pub(super) async fn bulk(mut call: Call) -> Result<Reply, Failure> {
             next: found.next.map(|number| Cursor(number).to_string()),
             stopped: None,
             skipped: (refused > 0).then_some(refused),
+            summary: None,
             dry_run: request.dry_run,
             duplicate: false,
             rev: found.rev,
@@ -130,6 +135,7 @@ pub(super) async fn bulk(mut call: Call) -> Result<Reply, Failure> {
         status,
         count,
         skipped: (is_whole && matched > count).then(|| matched - count),
+        summary: None,
         work_ids: Vec::new(),
         next: done.next.map(|number| Cursor(number).to_string()),
         stopped: done.stopped.map(|reason| reason.to_string()),
@@ -140,12 +146,49 @@ pub(super) async fn bulk(mut call: Call) -> Result<Reply, Failure> {
     Ok(Reply::ok(&body).at(rev))
 }
 
+/// The response to a dry run that counts all matching jobs.
+async fn summarize(
+    call: &Call,
+    filter: Filter,
+    action: &BulkAction,
+    status: BulkDone,
+) -> Result<Reply, Failure> {
+    let mut found = queue::BulkSummary::default();
+    let mut counted_at = None;
+    let rev = scan_all(call, Consistency::Linearizable, filter, |state, filter, after| {
+        // No later entry has an earlier time than the last one of the first read.
+        counted_at.get_or_insert(state.wall());
+        state.summarize(filter, action, after, &mut found)
+    });
+    let rev = rev.await?;
+
+    let summary = BulkSummary {
+        counted_at_ms: counted_at.expect("there is at least one read").0,
+        dependents: found.dependents.len() as u64,
+        dependent_ids: found.dependents.into_values().take(NAMED_MAX).collect(),
+        children: found.children,
+    };
+    let body = BulkResponse {
+        status,
+        count: found.count,
+        work_ids: found.jobs,
+        next: None,
+        stopped: None,
+        skipped: None,
+        summary: Some(summary),
+        dry_run: true,
+        duplicate: false,
+        rev,
+    };
+    Ok(Reply::ok(&body).at(rev))
+}
+
 /// Whether a retry that ignores dependencies also applies to the jobs that an earlier retry left blocked. It does unless the
-/// caller has narrowed the states. With several ids, the command line names all finished states.
+/// caller has narrowed the states. With several ids, the command line names all unsuccessful states.
 fn selects_blocked(filter: &Filter) -> bool {
-    let mut finished = JobState::ALL.into_iter().filter(|state| state.is_terminal());
+    let unsuccessful = [JobState::Failed, JobState::Cancelled, JobState::Expired];
     let is_any_state = filter.states.is_empty()
-        || !filter.ids.is_empty() && finished.all(|state| filter.states.contains(&state));
+        || !filter.ids.is_empty() && unsuccessful.iter().all(|state| filter.states.contains(state));
     is_any_state || filter.states.contains(&JobState::Blocked)
 }
 
@@ -185,7 +228,7 @@ fn is_skipped(state: &State, action: &BulkAction, job: &JobId) -> bool {
         BulkAction::RetryIgnoringDependencies => Dependencies::Ignore,
         _ => return false,
     };
-    state.retry_hazard(job).is_some()
+    state.retry_hazard(job).is_some_and(|hazard| hazard != RetryHazard::Completed)
         || state.can_retry(job, dependencies).is_err_and(|it| !matches!(it, Rejection::Full { .. }))
 }
 
@@ -278,12 +321,10 @@ async fn find(
 /// Goes through all jobs that match, in several reads. Returns the revision of the first read.
 async fn scan_all(
     call: &Call,
-    query: ListQuery,
-    retrying: Option<bool>,
+    mut consistency: Consistency,
+    mut filter: Filter,
     mut look: impl FnMut(&State, &Filter, Option<JobNumber>) -> Option<JobNumber> + Send,
 ) -> Result<Rev, Failure> {
-    let mut consistency = consistency(query.freshness);
-    let mut filter = command::filter(query).retrying(retrying);
     let (mut after, mut first) = (None, None);
     loop {
         let looked = |state: &State, filter: &Filter| look(state, filter, after);
@@ -304,7 +345,8 @@ pub(super) async fn count(call: Call) -> Result<Reply, Failure> {
     let CountQuery { list: query, by, retrying, .. } = CountQuery::parse(call.query.as_deref())?;
     call.filters_within(query.queue.as_ref())?;
     let (freshness, mut states) = (query.freshness, StateCounts::new());
-    let rev = scan_all(&call, query, retrying, |state, filter, after| {
+    let filter = command::filter(query).retrying(retrying);
+    let rev = scan_all(&call, consistency(freshness), filter, |state, filter, after| {
         state.count(filter, after, &mut states)
     });
     let rev = rev.await?;
@@ -320,19 +362,20 @@ pub(super) async fn errors(call: Call) -> Result<Reply, Failure> {
         ..query
     };
     let (mut groups, mut count) = (ErrorGroups::new(), 0);
-    let rev = scan_all(&call, query, None, |state, filter, after| {
-        let page = state.errors(filter, after);
-        for (id, group) in page.groups {
-            count += group.count;
-            let has_space = groups.len() < GROUPS_MAX;
-            match groups.get_mut(&id) {
-                Some(known) => known.join(group),
-                None if has_space => _ = groups.insert(id, group),
-                None => {}
+    let rev =
+        scan_all(&call, consistency(freshness), command::filter(query), |state, filter, after| {
+            let page = state.errors(filter, after);
+            for (id, group) in page.groups {
+                count += group.count;
+                let has_space = groups.len() < GROUPS_MAX;
+                match groups.get_mut(&id) {
+                    Some(known) => known.join(group),
+                    None if has_space => _ = groups.insert(id, group),
+                    None => {}
+                }
             }
-        }
-        page.next
-    });
+            page.next
+        });
     let rev = rev.await?;
     let mut errors: Vec<ErrorGroup> = groups.into_values().map(error_group).collect();
     errors.sort_by_key(|group| (Reverse(group.count), group.id));

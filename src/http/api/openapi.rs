@@ -19,13 +19,17 @@ mod for_generators;
 
 /// The name of the document's only security scheme.
 const ACCESS_TOKEN: &str = "AccessToken";
-/// The headers that every response has.
-const RESPONSE_HEADERS: [(&str, &str); 6] = [
+/// The headers of responses.
+const RESPONSE_HEADERS: [(&str, &str); 7] = [
     ("X-Queue-Node", "The node that responded."),
     ("X-Queue-Leader", "The leader's name; empty if the node knows no leader."),
     ("X-Queue-Cluster", "The generated id of the node's cluster; empty until it has joined one."),
     ("X-Queue-Rev", "The revision of the response."),
     ("X-Queue-Consistency", "`linearizable` or `stale`; only in successful JSON responses."),
+    (
+        "X-Queue-Version",
+        "The version for `X-Queue-If-Version`; only in a read of one job, queue or schedule.",
+    ),
     ("X-Request-Id", "The id that the request had, or a new id."),
 ];
 
@@ -151,8 +155,12 @@ fn parameters(route: &Route, schemas: &mut SchemaGenerator) -> Vec<Value> {
     if let Some((schema, fields)) = &route.query {
         parameters.extend(query_parameters(*schema, fields, schemas));
     }
-    let headers =
-        [("HoldMs", true), ("RequestId", true), ("IdempotencyKey", route.takes_idempotency_key)];
+    let headers = [
+        ("HoldMs", true),
+        ("RequestId", true),
+        ("IdempotencyKey", route.takes_idempotency_key),
+        ("IfVersion", route.takes_precondition),
+    ];
     let headers = headers.iter().filter(|(_, is_taken)| *is_taken);
     parameters.extend(
         headers.map(|(name, _)| json!({ "$ref": format!("#/components/parameters/{name}") })),
@@ -197,6 +205,11 @@ fn request_headers() -> Value {
             "name": "Idempotency-Key", "in": "header",
             "description": "Makes the request safe to retry if its body has no key for that. Quotes around the key don't matter.",
             "schema": { "$ref": "#/components/schemas/RequestId" },
+        },
+        "IfVersion": {
+            "name": "X-Queue-If-Version", "in": "header",
+            "description": "Applies the request only if its job, queue or schedule still has this `X-Queue-Version`. `none`: only if it doesn't exist.",
+            "schema": { "type": "string", "pattern": "^([0-9a-f]{16}|none)$" },
         },
     })
 }

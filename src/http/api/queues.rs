@@ -41,13 +41,15 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     }
     let freshness = Freshness::parse(call.query.as_deref())?;
     let ages = call.server.handle.ages();
-    let looked = |state: &queue::State| views::queue(state, &name, &ages);
+    let record = queue::RecordName::Queue(name.clone());
+    let looked =
+        |state: &queue::State| (views::queue(state, &name, &ages), state.version_of(&record));
     let view = call.server.handle.read(consistency(freshness), call.hold, looked).await?;
-    let ValueAtRevision { value: Some(mut queue), rev } = view else {
+    let ValueAtRevision { value: (Some(mut queue), version), rev } = view else {
         return Err(refused(Rejection::QueueNotFound { queue: name }, view.rev));
     };
     queue.dead_letters_to.take_if(|other| !call.sees(Some(other)));
-    Ok(Reply::ok(&QueueResponse { queue, rev }).at(rev).seen(freshness))
+    Ok(Reply::ok(&QueueResponse { queue, rev }).at(rev).seen(freshness).with_version(version))
 }
 
 pub(super) async fn shares(call: Call) -> Result<Reply, Failure> {

@@ -13,7 +13,10 @@ use crate::{
         convert::present::views,
     },
     node::{Consistency, ValueAtRevision},
-    queue::{JobId, JobOutline, Rev, SavedView, State, Totals, WallMs, WorkerId},
+    queue::{
+        JobId, JobOutline, RecordName, RecordVersion, Rev, SavedView, State, Totals, WallMs,
+        WorkerId,
+    },
     wire::{
         ChildrenSummary, ForNodeResponse, Freshness, GetQuery, GetResponse, Job, RelatedJob,
         WorkStatus,
@@ -33,7 +36,8 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     let wait = Duration::from_millis(query.wait_ms.unwrap_or(0));
     let ValueAtRevision { value: seen, rev } =
         when_ended(&call, &job, consistency(query.freshness), wait).await?;
-    let (seen, saved) = seen.unzip();
+    let version = seen.as_ref().and_then(|seen| seen.version);
+    let (seen, saved) = seen.map(|seen| (seen.job, seen.saved)).unzip();
     let queue = seen.as_ref().and_then(views::queue_of).cloned();
     let found = match seen.map(views::job) {
         Some(whole) if !whole.tombstone => Some(whole),
@@ -59,7 +63,7 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
         .map(|(name, counts)| ChildrenSummary { name: name.clone(), counts: counts.into() });
     let saved = saved.as_ref().and_then(|saved| super::saved::summary(&found.work_id, saved));
     let body = GetResponse { job: found, dependencies, dependents, saved, children, rev };
-    Ok(Reply::ok(&body).at(rev).seen(query.freshness))
+    Ok(Reply::ok(&body).at(rev).seen(query.freshness).with_version(version))
 }
 
 /// Removes the ids of jobs that the caller may not see from a job that depends on them. A job may outlast its dependencies, so
@@ -103,27 +107,40 @@ async fn relatives(call: &Call, job: &Job) -> Result<(Vec<RelatedJob>, Vec<Relat
     Ok(call.server.handle.read(Consistency::Stale, call.hold, looked).await?.value)
 }
 
+/// What one read shows of a job.
+struct JobRead {
+    job: views::JobAtTime,
+    saved: SavedView,
+    version: Option<RecordVersion>,
+}
+
+fn read_job(state: &State, id: &JobId) -> Option<JobRead> {
+    Some(JobRead {
+        job: views::found(state, id)?,
+        saved: state.saved(id)?,
+        version: state.version_of(&RecordName::Job(id.clone())),
+    })
+}
+
 /// Reads a job that the caller may see. If the job hasn't ended, waits up to `wait` for its end and reads it again.
 async fn when_ended(
     call: &Call,
     job: &JobId,
     consistency: Consistency,
     wait: Duration,
-) -> Result<ValueAtRevision<Option<(views::JobAtTime, SavedView)>>, Failure> {
+) -> Result<ValueAtRevision<Option<JobRead>>, Failure> {
     let (handle, deadline) = (&call.server.handle, Instant::now() + wait);
     loop {
         // Reads before it waits, because only then the local replica is known to have the job.
-        let mut view = handle
-            .read(consistency, call.hold, |state| views::found(state, job).zip(state.saved(job)))
-            .await?;
+        let mut view = handle.read(consistency, call.hold, |state| read_job(state, job)).await?;
         // The queue of an old tombstone may be known to the archive.
-        view.value.take_if(|(seen, _)| {
-            views::queue_of(seen).is_some_and(|queue| !call.sees(Some(queue)))
+        view.value.take_if(|seen| {
+            views::queue_of(&seen.job).is_some_and(|queue| !call.sees(Some(queue)))
         });
-        let is_over = view.value.as_ref().is_none_or(|(seen, _)| views::has_ended(seen));
+        let is_over = view.value.as_ref().is_none_or(|seen| views::has_ended(&seen.job));
         let remaining = deadline.saturating_duration_since(Instant::now());
         if is_over || remaining.is_zero() || !handle.lets_wait() {
-            let payload = view.value.as_mut().and_then(|(seen, _)| views::payload_of(seen));
+            let payload = view.value.as_mut().and_then(|seen| views::payload_of(&mut seen.job));
             handle.fill_payloads(payload.into_iter()).await?;
             return Ok(view);
         }

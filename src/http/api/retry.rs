@@ -21,8 +21,8 @@ use crate::{
     },
     node::{Consistency, Unavailable, ValueAtRevision},
     queue::{
-        Action, Dependencies, Discarded, JobId, Rejection, RequestId, RetryJobs, RetrySearch, Rev,
-        State, Version,
+        Action, Dependencies, Discarded, JobId, Precondition, RecordName, RecordVersion, Rejection,
+        RequestId, RetryJobs, RetrySearch, Rev, State, Version,
     },
     wire::{Done, Retried, RetryRequest, RetryResponse},
 };
@@ -34,21 +34,25 @@ pub(super) async fn retry(mut call: Call) -> Result<Reply, Failure> {
     let body = if request.dry_run {
         dry_run_of(&call, &request, dependencies).await?
     } else {
-        retry_now(&call, request, dependencies).await?
+        retry_now(&mut call, request, dependencies).await?
     };
     let rev = body.rev;
     Ok(Reply::ok(&body).at(rev))
 }
 
 async fn retry_now(
-    call: &Call,
+    call: &mut Call,
     request: RetryRequest,
     dependencies: Dependencies,
 ) -> Result<RetryResponse, Failure> {
     if let Retried::Job { work_id } = &request.which {
         call.must_follow(Version::OLDEST_SERVED).await?;
         let request_id = call.request_id(request.request_id.clone())?;
-        check_job(call, work_id, &request, dependencies, Some(&request_id)).await?;
+        let checked = check_job(call, work_id, &request, dependencies, Some(&request_id)).await?;
+        // The job could run again and complete between the check and the retry.
+        if !request.force {
+            call.precondition = call.precondition.or(checked.value.map(Precondition::Has));
+        }
     }
 
     let RetryRequest { which, fresh, from, only, request_id, .. } = request;
@@ -166,18 +170,22 @@ fn how_many(state: &State, retry: &RetryJobs) -> Option<usize> {
 }
 
 /// Checks that one job can be retried, and that this undoes no compensation and repeats no finished workflow by accident.
-/// The repeat of an applied request passes.
+/// The repeat of an applied request passes. Returns the job's version.
 async fn check_job(
     call: &Call,
     job: &JobId,
     request: &RetryRequest,
     dependencies: Dependencies,
     request_id: Option<&RequestId>,
-) -> Result<Rev, Failure> {
+) -> Result<ValueAtRevision<Option<RecordVersion>>, Failure> {
     let check = |state: &State| {
         if request_id.is_some_and(|id| state.remembers_operation(id)) {
             return Ok(None);
         }
+        if let Some(expected) = call.precondition.filter(|_| state.version() >= Version::TENTH.0) {
+            state.check_precondition(&Action::RetryJob(job.clone()), expected)?;
+        }
+
         let discarded = if !request.only.is_empty() {
             state.check_retry_only(job, &request.only, dependencies)?;
             Some(Discarded::Only(&request.only))
@@ -195,12 +203,14 @@ async fn check_job(
         let outcome = discarded.and_then(|discarded| state.handled_outcome(job, discarded));
         Ok(outcome.map(|outcome| refused_retry(job, &outcome)))
     };
-    let ValueAtRevision { value, rev } =
-        call.server.handle.read(Consistency::Linearizable, call.hold, check).await?;
+    let record = RecordName::Job(job.clone());
+    let looked = |state: &State| (check(state), state.version_of(&record));
+    let ValueAtRevision { value: (verdict, version), rev } =
+        call.server.handle.read(Consistency::Linearizable, call.hold, looked).await?;
 
-    match value.map_err(|rejection| refused(rejection, rev))? {
+    match verdict.map_err(|rejection| refused(rejection, rev))? {
         Some(error) if !request.force => Err(Failure { rev: Some(rev), ..error.into() }),
-        _ => Ok(rev),
+        _ => Ok(ValueAtRevision { value: version, rev }),
     }
 }
 
@@ -213,7 +223,7 @@ async fn dry_run_of(
     let mut skipped = None;
     let (work_ids, more, rev) = match &request.which {
         Retried::Job { work_id } => {
-            let rev = check_job(call, work_id, request, dependencies, None).await?;
+            let rev = check_job(call, work_id, request, dependencies, None).await?.rev;
             (vec![work_id.clone()], false, rev)
         }
         Retried::Jobs(asked) => {

@@ -89,6 +89,7 @@ const FILTER_QUERY: &[&str] = &[
     "added_since_ms",
     "ended_since_ms",
     "ended_before_ms",
+    "unchanged_since_ms",
 ];
 /// The fields that the audit shows. They never have a payload, or a text of one.
 const BULK_AUDIT: &[&str] = &[
@@ -109,6 +110,7 @@ const BULK_AUDIT: &[&str] = &[
     "where.added_since_ms",
     "where.ended_since_ms",
     "where.ended_before_ms",
+    "where.unchanged_since_ms",
     "change.queue",
     "change.priority",
     "change.delay_ms",
@@ -196,6 +198,7 @@ fn jobs() -> Vec<Route> {
             .fails(&[Code::NotFound, Code::WrongState, Code::IdConflict, Code::QueueFull])
             .with_summary("Retries one finished job, or several of a queue.")
             .takes::<RetryRequest>()
+            .takes_precondition()
             .takes_idempotency_key()
             .returns::<RetryResponse>(),
         Route::new(Method::POST, "/work/discard", CHANGE, dead_letters::discard)
@@ -203,6 +206,7 @@ fn jobs() -> Vec<Route> {
             .fails(&[Code::NotFound, Code::WrongState, Code::IdConflict])
             .with_summary("Deletes one failed job, or those of a queue, oldest first.")
             .takes::<DiscardRequest>()
+            .takes_precondition()
             .takes_idempotency_key()
             .returns::<DiscardResponse>(),
         Route::new(Method::GET, "/dead-letters", READ, dead_letters::get)
@@ -232,6 +236,7 @@ fn jobs() -> Vec<Route> {
             .fails(CHANGES)
             .with_summary("Changes a job that no worker holds.")
             .takes::<ChangeRequest>()
+            .takes_precondition()
             .takes_idempotency_key()
             .returns::<ChangeResponse>(),
         Route::new(Method::POST, "/work/bulk", MANAGE, bulk::bulk)
@@ -298,7 +303,15 @@ fn statistics() -> Vec<Route> {
             .with_summary(
                 "Shows jobs, failures and run time by queue, type or share, for up to 400 days.",
             )
-            .query::<UsageQuery>(&["by", "step", "steps", "name", "format", "consistency"])
+            .query::<UsageQuery>(&[
+                "by",
+                "step",
+                "steps",
+                "until_ms",
+                "name",
+                "format",
+                "consistency",
+            ])
             .returns_or_csv::<UsageResponse>(),
     ]
 }
@@ -474,10 +487,11 @@ fn queues() -> Vec<Route> {
 .query::<NamesQuery<ShareName>>(&["limit", "after", "consistency"]).returns::<SharesResponse>(),
 Route::new(Method::PUT, "/queues/{name}", MANAGE, queues::set)
             .audits(QUEUE_AUDIT)
-            .fails(&[Code::IdConflict])
+            .fails(&[Code::NotFound, Code::WrongState, Code::IdConflict])
             .with_summary("Changes a queue's settings, or creates the queue.")
             .of::<QueueName>()
             .may_take::<SetQueueRequest>()
+            .takes_precondition()
             .takes_idempotency_key()
             .returns::<SetQueueResponse>()
             .with_statuses(&[200, 201]),
@@ -528,17 +542,19 @@ fn schedules() -> Vec<Route> {
             .returns::<ScheduleResponse>(),
         Route::new(Method::PUT, "/schedules/{name}", SCHEDULE, schedules::set)
             .audits(SCHEDULE_AUDIT)
-            .fails(&[Code::IdConflict])
+            .fails(&[Code::NotFound, Code::WrongState, Code::IdConflict])
             .with_summary("Creates a schedule (201) or replaces it (200). Its queue can't change.")
             .of::<ScheduleName>()
             .takes::<SetScheduleRequest>()
+            .takes_precondition()
             .takes_idempotency_key()
             .returns::<ScheduleResponse>()
             .with_statuses(&[200, 201]),
         operation(
             Route::new(Method::DELETE, "/schedules/{name}", MANAGE, schedules::delete)
                 .audits(&[])
-                .fails(&[Code::NotFound, Code::IdConflict]),
+                .takes_precondition()
+                .fails(&[Code::NotFound, Code::WrongState, Code::IdConflict]),
             "Deletes a schedule. Its jobs stay.",
         ),
         operation(

@@ -64,14 +64,18 @@ pub(super) async fn list(call: Call) -> Result<Reply, Failure> {
 pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     let name = call.named("schedule", ScheduleName::parse)?;
     let query = GetScheduleQuery::parse(call.query.as_deref())?;
-    let looked = |state: &State| state.schedule(&name).map(|found| with_last(state, found));
+    let record = queue::RecordName::Schedule(name.clone());
+    let looked = |state: &State| {
+        let found = state.schedule(&name)?;
+        Some((with_last(state, found), state.version_of(&record)))
+    };
     let view = call.server.handle.read(consistency(query.freshness), call.hold, looked).await?;
-    let ValueAtRevision { value: Some(found), rev } = view else {
+    let ValueAtRevision { value: Some((found, version)), rev } = view else {
         return Err(refused(Rejection::ScheduleNotFound { schedule: name }, view.rev));
     };
     let schedule = shown(found, WallMs(call.server.handle.wall_ms()), query.shown.times);
     let body = ScheduleResponse { status: None, schedule, duplicate: false, hint: None, rev };
-    Ok(Reply::ok(&body).at(rev).seen(query.freshness))
+    Ok(Reply::ok(&body).at(rev).seen(query.freshness).with_version(version))
 }
 
 pub(super) async fn set(mut call: Call) -> Result<Reply, Failure> {

@@ -62,7 +62,10 @@ pub(super) async fn usage(call: Call) -> Result<Response, Failure> {
     };
     let series = all.usage(key, query.step.ms()).expect("hours and days are kept");
     let now = WallMs(handle.wall_ms());
-    let window = window(now, query.step.ms(), query.periods(), series.reach_ms())?;
+    let until = query.until_ms.map_or(now, |until_ms| now.min(WallMs(until_ms)));
+    let skipped_steps = now.0 / query.step.ms() - until.0 / query.step.ms();
+    let reach_ms = series.reach_ms().saturating_sub(skipped_steps * query.step.ms());
+    let window = window(until, query.step.ms(), query.periods(), reach_ms)?;
     if query.format == UsageFormat::Csv {
         let mut response = answer::text(CSV, csv(series, &query, window));
         let file = HeaderValue::from_static("attachment; filename=\"usage.csv\"");

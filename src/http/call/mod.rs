@@ -5,6 +5,7 @@ pub(crate) mod audit_text;
 mod audited;
 mod body;
 mod local;
+mod precondition;
 mod queue_scope;
 mod request;
 mod responses;

@@ -92,7 +92,9 @@ impl Call {
     /// Limits commands to the caller's queues. Fails if one of them adds a job to another queue.
     pub(crate) fn within(&self, commands: Vec<Command>) -> Result<Vec<Command>, ApiError> {
         let Some(restriction) = self.reach() else { return Ok(commands) };
-        if let [Command::Operate(Operation { action: Action::SetSchedule(set), .. })] = &*commands {
+        if let [command] = &*commands
+            && let Some(Operation { action: Action::SetSchedule(set), .. }) = command.operation()
+        {
             self.schedules_within(&set.job)?;
             return Ok(commands);
         }

@@ -11,6 +11,7 @@ use hyper::{
 use super::{
     audited::AuditDetails,
     body::{self, RequestBody},
+    precondition,
 };
 use crate::{
     http::{
@@ -24,7 +25,8 @@ use crate::{
     },
     node::{Consistency, Unavailable},
     queue::{
-        Action, Command, InvalidName, JobId, Operation, Outcome, RequestId, Rev, State, Version,
+        Action, Command, InvalidName, JobId, Operation, Outcome, Precondition, RequestId, Rev,
+        State, Version,
     },
     wire::{AddRequest, ApiError, Code, CompleteRequest, Freshness, percent_decoded},
 };
@@ -73,6 +75,8 @@ pub(crate) struct Call {
     body: Bytes,
     /// The header `Idempotency-Key`.
     pub(crate) idempotency_key: Option<RequestId>,
+    /// What [`Call::operate`] expects of the record that it changes.
+    pub(crate) precondition: Option<Precondition>,
     /// The request's connection.
     pub(crate) activity: Arc<Activity>,
     pub(crate) caller: Caller,
@@ -114,7 +118,18 @@ impl FromRequest for Call {
         let hold = hold(&parts.headers, server.limits.hold.get())?;
         let idempotency_key = idempotency_key(&parts.headers)?;
         let query = parts.uri.query().map(str::to_owned);
-        Ok(Self { server, hold, query, parameter, body, idempotency_key, activity, caller })
+        let precondition = precondition::of(&parts.headers)?;
+        Ok(Self {
+            server,
+            hold,
+            query,
+            parameter,
+            body,
+            idempotency_key,
+            precondition,
+            activity,
+            caller,
+        })
     }
 }
 
@@ -209,8 +224,15 @@ impl Call {
         named: Option<RequestId>,
         action: Action,
     ) -> Result<(OperationResult, Rev), Failure> {
-        let request_id = self.request_id(named)?;
-        let command = Command::Operate(Operation { request_id, action });
+        let operation = Operation { request_id: self.request_id(named)?, action };
+        let command = match self.precondition {
+            Some(expected) if operation.action.record().is_some() => {
+                self.must_follow(Version::TENTH).await?;
+                Command::OperateIf(Box::new(operation), expected)
+            }
+            _ => Command::Operate(operation),
+        };
+
         let outcome = self.submit_one(command).await?;
         accepted(outcome, SingleOrBatch::Alone, present::operated)
     }
@@ -258,6 +280,9 @@ impl Call {
     pub(crate) async fn submit(&self, commands: Vec<Command>) -> Result<Vec<Outcome>, Failure> {
         if commands.is_empty() {
             return Ok(Vec::new());
+        }
+        if self.precondition.is_some() && !matches!(commands[..], [Command::OperateIf(..)]) {
+            return Err(precondition::unsupported().into());
         }
         self.must_follow(Version::OLDEST_SERVED).await?;
         let commands = self.within(commands)?;

@@ -20,6 +20,7 @@ pub(crate) type SchemaOf = fn(&mut SchemaGenerator) -> Schema;
 
 /// One row of the table in `api/routes.rs`.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(crate) struct Route {
     pub(crate) method: Method,
     pub(crate) path: &'static str,
@@ -37,6 +38,8 @@ pub(crate) struct Route {
     pub(crate) is_request_required: bool,
     /// Whether the header `Idempotency-Key` makes the call safe to retry.
     pub(crate) takes_idempotency_key: bool,
+    /// Whether the header `X-Queue-If-Version` makes the call conditional.
+    pub(crate) takes_precondition: bool,
     /// Whether its calls wait while others need the CPU.
     pub(crate) takes_turns: bool,
     pub(crate) answer: ResponseContent,
@@ -114,6 +117,7 @@ impl Route {
             request: None,
             is_request_required: false,
             takes_idempotency_key: false,
+            takes_precondition: false,
             takes_turns: false,
             answer: ResponseContent::Other("application/json"),
             statuses: &[200],
@@ -173,6 +177,11 @@ impl Route {
     /// Accepts the header `Idempotency-Key`, which makes the call safe to retry.
     pub(crate) fn takes_idempotency_key(self) -> Self {
         Self { takes_idempotency_key: true, ..self }
+    }
+
+    /// Accepts the header `X-Queue-If-Version`.
+    pub(crate) fn takes_precondition(self) -> Self {
+        Self { takes_precondition: true, ..self }
     }
 
     /// Responds with a `T` as JSON.

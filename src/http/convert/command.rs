@@ -337,6 +337,7 @@ fn of_past(past: wire::Past) -> Filter {
         added_since: past.added_since_ms.map(WallMs),
         ended_since: past.ended_since_ms.map(WallMs),
         ended_before: past.ended_before_ms.map(WallMs),
+        unchanged_since: past.unchanged_since_ms.map(WallMs),
         ..Filter::default()
     }
 }

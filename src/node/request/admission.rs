@@ -105,6 +105,7 @@ impl PriorityLane {
             | Command::ClaimWith(_)
             | Command::Cancel(_)
             | Command::Operate(_)
+            | Command::OperateIf(..)
             | Command::Signal(_)
             | Command::SignalWith { .. }
             | Command::Send(_)

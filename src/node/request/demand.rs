@@ -30,6 +30,7 @@ pub(super) fn refused_from(command: &Command) -> Pressure {
         Command::CompleteUnique(unique) => completion_refused_from(&unique.with.complete),
         Command::Claim(_) | Command::ClaimWith(_) => Pressure::NoClaims,
         Command::Operate(operation) => action_refused_from(&operation.action),
+        Command::OperateIf(operation, _) => action_refused_from(&operation.action),
         Command::Within(within) => refused_from(&within.command),
         Command::Start(_)
         | Command::Heartbeat(_)
@@ -189,6 +190,7 @@ fn extra_cost(command: &Command) -> ExtraCommandCost<'_> {
             page.add.jobs.len() * (CHILD_BYTES + page.parent.as_str().len()),
         ),
         Command::Operate(operation) => action_extra_cost(&operation.action),
+        Command::OperateIf(operation, _) => action_extra_cost(&operation.action),
         Command::Within(within) => extra_cost(&within.command),
         Command::Add(_)
         | Command::AddWith(_)
@@ -373,6 +375,7 @@ mod tests {
             | Command::MakeRoom(_) => Pressure::Full,
             Command::Within(within) => expected_step(&within.command),
             Command::Operate(operation) => expected_step_of_action(&operation.action),
+            Command::OperateIf(operation, _) => expected_step_of_action(&operation.action),
         }
     }
 

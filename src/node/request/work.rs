@@ -244,19 +244,8 @@ fn steps(command: &Command) -> usize {
         Command::Complete(_) | Command::CompleteWith(_) | Command::CompleteUnique(_) => {
             1 + to_add()
         }
-        Command::Operate(operation) => match &operation.action {
-            Action::RetryJobs(RetryJobs { limit, .. })
-            | Action::DiscardJobs(DiscardJobs { limit, .. }) => {
-                usize::try_from(*limit).unwrap_or(usize::MAX)
-            }
-            Action::OnJobs(on) => on.jobs.len().max(1),
-            Action::ConfigureQueue(configure) if configure.shares.max_leased != Patch::Keep => {
-                STEPS_TO_LIMIT_SHARES
-            }
-            Action::RetryFrom { .. } => STEPS_TO_FORGET,
-            Action::RetryOnly { names, .. } => STEPS_TO_FORGET + names.len() * STEPS_TO_SAVE,
-            _ => 1,
-        },
+        Command::Operate(operation) => steps_of_action(&operation.action),
+        Command::OperateIf(operation, _) => steps_of_action(&operation.action),
         Command::Start(_)
         | Command::MarkAttempt(_, AttemptMark::Unsaved(_))
         | Command::Fail(_)
@@ -288,6 +277,22 @@ fn steps(command: &Command) -> usize {
         Command::Within(within) => steps(&within.command),
         Command::Fire(fire) => fire.times.len().max(1),
         Command::MakeRoom(room) => usize::try_from(room.most).unwrap_or(usize::MAX),
+    }
+}
+
+fn steps_of_action(action: &Action) -> usize {
+    match action {
+        Action::RetryJobs(RetryJobs { limit, .. })
+        | Action::DiscardJobs(DiscardJobs { limit, .. }) => {
+            usize::try_from(*limit).unwrap_or(usize::MAX)
+        }
+        Action::OnJobs(on) => on.jobs.len().max(1),
+        Action::ConfigureQueue(configure) if configure.shares.max_leased != Patch::Keep => {
+            STEPS_TO_LIMIT_SHARES
+        }
+        Action::RetryFrom { .. } => STEPS_TO_FORGET,
+        Action::RetryOnly { names, .. } => STEPS_TO_FORGET + names.len() * STEPS_TO_SAVE,
+        _ => 1,
     }
 }
 

@@ -244,7 +244,10 @@ impl State {
         }
         self.shorten_history(number);
         match fate {
-            RetryDecision::Moves(target) => self.move_dead_letter(number, target, changes),
+            RetryDecision::Moves(target) => {
+                self.report_dead_letter(number);
+                self.move_dead_letter(number, target, changes);
+            }
             RetryDecision::Resumes if self.version >= Version::EIGHTH => self.extend_age(number),
             _ => {}
         }

@@ -2,8 +2,8 @@
 //! request.
 
 use crate::{
-    ApplyResult, AttemptEnd, Entry, JobId, JobState, QueueName, Rev, ShareName, State, Token,
-    WallMs, WorkType, WorkerId,
+    ApplyResult, AttemptEnd, Entry, JobId, JobNumber, JobState, QueueName, Rev, ShareName, State,
+    Token, Version, WallMs, WorkType, WorkerId,
     model::job::{Attempt, Job, Phase},
 };
 
@@ -30,6 +30,8 @@ pub struct Transition {
     /// Since when the job had been pending before the event. `None` if it wasn't, or had been since its add. Since log
     /// version 8.
     pub pending_since: Option<WallMs>,
+    /// Whether the queue has given up on the job with this attempt, and has moved it to its dead-letter queue.
+    pub is_dead_lettered: bool,
 }
 
 /// The attempt that a [`Transition`] is about.
@@ -88,6 +90,20 @@ impl State {
         let applied = self.apply(entry);
         (applied, self.watched.take().unwrap_or_default())
     }
+
+    /// Marks the latest event of a job that is about to move to a dead-letter queue.
+    pub(super) fn report_dead_letter(&mut self, number: JobNumber) {
+        // Servers of earlier releases don't count it, and all servers must report the same usage.
+        if self.version < Version::TENTH {
+            return;
+        }
+
+        let id = self.job_numbered(number).id.clone();
+        let latest = self.watched.iter_mut().flatten().rfind(|transition| transition.job == id);
+        if let Some(transition) = latest {
+            transition.is_dead_lettered = true;
+        }
+    }
 }
 
 impl Transition {
@@ -127,6 +143,7 @@ impl Transition {
             state: job.state(),
             rev,
             pending_since: None,
+            is_dead_lettered: false,
             attempt: attempt.map(|attempt| TransitionAttempt {
                 number: attempt.number,
                 token: attempt.token,

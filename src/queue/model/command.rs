@@ -114,6 +114,8 @@ pub enum Command {
     EvictRows(SetId),
     /// The worker asks whether its workflow may start a step, wait or end.
     Proceed(Box<Proceed>),
+    /// Like [`Command::Operate`], if the record that the action changes is as expected. A repeat needn't meet the precondition.
+    OperateIf(Box<Operation>, crate::Precondition),
 }
 
 /// How much a shortage of memory removes from the state.

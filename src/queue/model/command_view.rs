@@ -5,6 +5,7 @@ use std::slice::from_ref;
 
 use crate::{
     AddWithConditions, Claim, Command, Complete, Conditions, JobId, LeaseRef, NewJob, OnDuplicate,
+    Operation,
 };
 
 /// The jobs that a command adds.
@@ -72,6 +73,15 @@ impl Command {
             Self::Complete(complete) => Some(complete),
             Self::CompleteWith(with) => Some(&with.complete),
             Self::CompleteUnique(unique) => Some(&unique.with.complete),
+            _ => None,
+        }
+    }
+
+    /// The operation, with or without a precondition.
+    pub fn operation(&self) -> Option<&Operation> {
+        match self {
+            Self::Operate(operation) => Some(operation),
+            Self::OperateIf(operation, _) => Some(operation),
             _ => None,
         }
     }

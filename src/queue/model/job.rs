@@ -383,6 +383,26 @@ impl Job {
         self.attempts.iter().rev().find(|attempt| attempt.token == token)
     }
 
+    pub(crate) fn ended_at(&self) -> Option<WallMs> {
+        match self.phase {
+            Phase::Ended(ending) => Some(ending.at),
+            _ => None,
+        }
+    }
+
+    /// The latest known time at which the job was added, became pending, was claimed, ended an attempt, finished or was changed.
+    pub(crate) fn changed_at(&self) -> WallMs {
+        let attempt = self.attempts.last();
+        let times = [
+            self.phase.pending_since(),
+            attempt.map(|attempt| attempt.claimed_at),
+            attempt.and_then(|attempt| attempt.ended.as_ref()).map(|ended| ended.at),
+            self.ended_at(),
+            self.edits().last().map(|edit| edit.at),
+        ];
+        times.into_iter().flatten().fold(self.added_at, WallMs::max)
+    }
+
     /// The token of the last grant.
     pub(crate) fn last_token(&self) -> Option<Token> {
         self.attempts.last().map(|attempt| attempt.token)

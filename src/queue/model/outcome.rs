@@ -509,4 +509,13 @@ pub enum Rejection {
         /// The reason.
         reason: SavedRefusal,
     },
+    /// The record isn't as the operation expects.
+    PreconditionFailed {
+        /// The record.
+        record: crate::RecordName,
+        /// What the operation expects.
+        expected: crate::Precondition,
+        /// The current state, if the record is a job.
+        state: Option<JobState>,
+    },
 }

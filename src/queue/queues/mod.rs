@@ -3,6 +3,7 @@
 pub(crate) mod notes;
 pub(crate) mod operation;
 pub(crate) mod placement;
+pub(crate) mod precondition;
 pub(crate) mod purge;
 pub(crate) mod queue;
 pub(crate) mod retry_policy;

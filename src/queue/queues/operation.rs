@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     Action, CallEffect, Change, ClockMs, CommandReply, ConfigureQueue, Dependencies, Operation,
-    Rejection, RequestId, SetSchedule, State, Version, model::chain,
+    Precondition, Rejection, RequestId, SetSchedule, State, Version, model::chain,
     read::weight::EstimateFootprint,
 };
 
@@ -78,6 +78,7 @@ impl State {
     pub(crate) fn operate(
         &mut self,
         operation: &Operation,
+        precondition: Option<Precondition>,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         let action = self.identity_of(&operation.action);
@@ -89,6 +90,10 @@ impl State {
             } else {
                 Err(Rejection::RequestIdConflict)
             };
+        }
+
+        if let Some(expected) = precondition {
+            self.check_precondition(&operation.action, expected)?;
         }
         self.check_memory(&operation.action)?;
         let reply = self.act(&operation.action, changes)?;

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// Which workers get the jobs of a queue. By default, the first worker that asks.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Placement {
     /// Whether workers must name the queue to get its jobs.
     pub is_private: bool,

@@ -16,7 +16,7 @@ pub const MAX_AGE_MS_MAX: u64 = 36_525 * 86_400_000;
 const TARGETS_MAX: usize = 10;
 
 /// When a queue gives up on a job. By default, a job fails after its last attempt.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RetryPolicy {
     /// Jobs without their own attempts and expiry get attempts until they are this old, ms. Then they expire, unless a worker
     /// holds them. The age counts from when they last became due.

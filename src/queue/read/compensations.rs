@@ -30,6 +30,8 @@ pub enum RetryHazard {
     CompletedSteps,
     /// The job is an unsuccessful child whose parent has gone on without it, perhaps after a compensation.
     AbandonedChild,
+    /// The job has completed, so a retry repeats its work. A bulk retry may do that, because it must name the state.
+    Completed,
 }
 
 impl State {
@@ -74,7 +76,8 @@ impl State {
     /// Why a retry of this job requires force, whatever it discards.
     pub fn retry_hazard(&self, id: &JobId) -> Option<RetryHazard> {
         let FoundJobOrTombstone::Job(job) = self.find(id)? else { return None };
-        self.hazard_of(&job)
+        let has_completed = job.state() == JobState::Completed;
+        self.hazard_of(&job).or(has_completed.then_some(RetryHazard::Completed))
     }
 
     /// Whether a bulk retry leaves this job alone. It can't be forced.

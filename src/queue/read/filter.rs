@@ -10,7 +10,7 @@ use crate::{
     AttemptEnd, JobId, JobNumber, JobState, PayloadBytes, QueueName, Rev, ShareName, State,
     StoredPayload, WallMs, WorkType, WorkerId,
     index::{bit_set::SparseBitSet, counts::StateCounts},
-    model::job::{Job, Phase},
+    model::job::Job,
     read::{
         errors,
         search::{contains, payload_contains},
@@ -62,6 +62,8 @@ pub struct Filter {
     pub ended_since: Option<WallMs>,
     /// The job ended before this time.
     pub ended_before: Option<WallMs>,
+    /// Neither the job's state nor its attributes have changed after this time.
+    pub unchanged_since: Option<WallMs>,
 }
 
 /// The order of a search, by the time at which the jobs were added.
@@ -80,7 +82,7 @@ const RETRYING_STATES: [JobState; 2] = [JobState::Scheduled, JobState::Pending];
 const INDEXED_MAX: usize = 5 * SCAN_MAX;
 /// The number of jobs that one search step checks. The limit keeps a filter with few matches from blocking the queue.
 const SCAN_MAX: usize = 10_000;
-/// The size of the payloads that one search step reads, bytes.
+/// The size of the payloads and errors that one search step reads, bytes.
 const SCAN_BYTES_MAX: usize = 4 << 20;
 
 impl State {
@@ -97,6 +99,9 @@ impl State {
         for (looked_at, job) in self.candidates(filter, after).enumerate() {
             if found >= limit || looked_at >= SCAN_MAX || bytes > SCAN_BYTES_MAX {
                 return next;
+            }
+            if filter.error.is_some() || filter.error_group.is_some() {
+                bytes += errors::failure_of(job).map_or(0, |error| error.len());
             }
             if filter.matches_attributes(job, self) {
                 let has_text = match (&filter.text, &job.payload) {
@@ -288,7 +293,7 @@ impl Filter {
                 .as_ref()
                 .is_none_or(|work_type| *work_type == job.attributes.work_type)
             && self.tags.iter().all(has_tag)
-            && self.matches_times(job)
+            && self.matches_times(job, state)
             && self.worker.as_ref().is_none_or(|worker| {
                 job.attempts
                     .last()
@@ -297,15 +302,13 @@ impl Filter {
             && self.matches_error(job, state)
     }
 
-    fn matches_times(&self, job: &Job) -> bool {
-        let ended_at = || match job.phase {
-            Phase::Ended(ending) => Some(ending.at),
-            _ => None,
-        };
+    fn matches_times(&self, job: &Arc<Job>, state: &State) -> bool {
+        let ended_at = || job.ended_at();
         self.added_before.is_none_or(|before| job.added_at < before)
             && self.added_since.is_none_or(|since| job.added_at >= since)
             && self.ended_since.is_none_or(|since| ended_at().is_some_and(|at| at >= since))
             && self.ended_before.is_none_or(|before| ended_at().is_some_and(|at| at < before))
+            && self.unchanged_since.is_none_or(|since| state.current(job).changed_at() <= since)
     }
 
     fn matches_error(&self, job: &Arc<Job>, state: &State) -> bool {

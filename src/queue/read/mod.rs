@@ -10,6 +10,7 @@ pub(crate) mod pins;
 pub(crate) mod query;
 pub(crate) mod saved;
 mod search;
+pub(crate) mod summary;
 mod traces;
 pub(crate) mod weight;
 pub(crate) mod why;

@@ -6,7 +6,10 @@ use memchr::{memchr, memchr2_iter};
 pub(super) fn payload_contains(payload: &[u8], part: &str) -> bool {
     let has_fields = |fields: Vec<(&str, &str)>| {
         let text = unescaped(&String::from_utf8_lossy(payload)).to_lowercase();
-        fields.into_iter().all(|(key, value)| has_field(&text, key, value))
+        // The dashboard shows a string with its escapes.
+        let has_value =
+            |(key, value)| has_field(&text, key, value) || has_field(&text, key, &unescaped(value));
+        fields.into_iter().all(has_value)
     };
     contains(payload, part)
         || field(part).is_some_and(|it| contains(payload, it.0))
@@ -121,5 +124,6 @@ mod tests {
         for part in ["order=206", "der=2061", "order=2061, size=3", "to=2061", "to=ann", "order="] {
             assert!(!payload_contains(payload, part), "{part}");
         }
+        assert!(payload_contains(br#"{"note":"a \"b\"\nc:\\d"}"#, r#"note="a \"b\"\nc:\\d""#));
     }
 }

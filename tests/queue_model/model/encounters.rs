@@ -90,6 +90,7 @@ impl Model {
             }
             Command::Cancel(cancel) => (is_purged(&cancel.job), "purged met by cancel"),
             Command::Operate(operation) => self.purged_met_by(operation),
+            Command::OperateIf(operation, _) => self.purged_met_by(operation),
             // The jobs of a worker that is down are met one by one.
             Command::WorkerDown(_)
             | Command::Announce(_)

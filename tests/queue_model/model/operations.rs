@@ -1,14 +1,18 @@
 //! What is known again by its request id.
 
 use queue::{
-    Action, CallEffect, CommandReply, ConfigureQueue, Dependencies, Operation, Rejection,
-    SetSchedule,
+    Action, CallEffect, CommandReply, ConfigureQueue, Dependencies, Operation, Precondition,
+    Rejection, SetSchedule,
 };
 
 use super::{Memory, Model};
 
 impl Model {
-    pub(super) fn operate(&mut self, operation: &Operation) -> Result<CommandReply, Rejection> {
+    pub(super) fn operate(
+        &mut self,
+        operation: &Operation,
+        precondition: Option<Precondition>,
+    ) -> Result<CommandReply, Rejection> {
         let Operation { request_id, action } = operation;
         if let Some(memory) = self.memories.iter().find(|it| it.request_id == *request_id) {
             if !is_same(&memory.action, action, self.version) {
@@ -16,6 +20,9 @@ impl Model {
                 return Err(Rejection::RequestIdConflict);
             }
             return Ok(again(memory.answer.clone()));
+        }
+        if let Some(expected) = precondition {
+            self.check_precondition(action, expected)?;
         }
         let needed = match action {
             Action::RetryJobs(retry) => 1 + u64::from(retry.limit),

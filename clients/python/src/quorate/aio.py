@@ -355,8 +355,8 @@ class AsyncClient:
         """Put a job back that has ended. With `ignore_dependencies`, it runs even if its dependencies didn't complete.
 
         It resumes from what it has saved. `fresh` forgets all of that; `from_` forgets this name and everything saved later.
-        `only` runs these failed steps or child sets again, and keeps all else. Without `force`, a retry that could undo
-        a compensation, such as a refund, raises `WrongState`.
+        `only` runs these failed steps or child sets again, and keeps all else. Without `force`, a retry that would repeat
+        a completed job, or could undo a compensation such as a refund, raises `WrongState`.
         """
         names = only if isinstance(only, str | None) else list(only)
         given = {"ignore_dependencies": ignore_dependencies, "fresh": fresh, "from": from_, "only": names, "force": force}

@@ -375,8 +375,8 @@ class Client:
         """Put a job back that has ended. With `ignore_dependencies`, it runs even if its dependencies didn't complete.
 
         It resumes from what it has saved. `fresh` forgets all of that; `from_` forgets this name and everything saved later.
-        `only` runs these failed steps or child sets again, and keeps all else. Without `force`, a retry that could undo
-        a compensation, such as a refund, raises `WrongState`.
+        `only` runs these failed steps or child sets again, and keeps all else. Without `force`, a retry that would repeat
+        a completed job, or could undo a compensation such as a refund, raises `WrongState`.
         """
         run(self._client.retry(id, ignore_dependencies=ignore_dependencies, fresh=fresh, from_=from_, only=only, force=force))
 

@@ -62,16 +62,18 @@ pub(crate) fn refused_retry(job: &JobId, outcome: &HandledOutcome) -> ApiError {
 
 /// The error for any retry without `force` of a job with this hazard.
 pub(crate) fn refused_repeat(job: &JobId, hazard: RetryHazard) -> ApiError {
-    let cause = match hazard {
-        RetryHazard::CompletedSteps => {
-            "has completed, and its saved steps are gone. A retry would repeat all of them"
-        }
-        RetryHazard::AbandonedChild => {
-            "is a child whose parent has gone on without it. A retry would do its work"
-        }
+    let advice =
+        "even after a refund, so add a new job instead. Otherwise the retry requires `force`";
+    let error = match hazard {
+        RetryHazard::CompletedSteps => format!(
+            "Job {job} has completed, and its saved steps are gone. A retry would repeat all of them, {advice}."
+        ),
+        RetryHazard::AbandonedChild => format!(
+            "Job {job} is a child whose parent has gone on without it. A retry would do its work, {advice}."
+        ),
+        RetryHazard::Completed => format!(
+            "Job {job} has completed, so a retry would repeat its work. That requires `force`."
+        ),
     };
-    let error = format!(
-        "Job {job} {cause}, even after a refund, so add a new job instead. Otherwise the retry requires `force`."
-    );
     ApiError::new(Code::WrongState, error).with("field", "force")
 }

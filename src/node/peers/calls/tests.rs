@@ -174,7 +174,12 @@ fn outcomes_since_10() -> Vec<Outcome> {
         CommandReply::Proceeded(Verdict::Held(PathObstacle::Missed(step.clone()))),
         CommandReply::Proceeded(Verdict::Stopped(PathObstacle::Interrupted(step))),
     ];
-    responses.into_iter().map(Ok).map(outcome).collect()
+    let rejection = Rejection::PreconditionFailed {
+        record: queue::RecordName::Job(id("j")),
+        expected: queue::Precondition::Has(queue::RecordVersion(7)),
+        state: Some(JobState::Completed),
+    };
+    responses.into_iter().map(Ok).chain([Err(rejection)]).map(outcome).collect()
 }
 
 /// Fails to compile when a response or rejection is new: add it here and to one of the lists above.
@@ -234,6 +239,7 @@ fn outcome(result: Result<CommandReply, Rejection>) -> Outcome {
             | Rejection::TokenNotFound { .. }
             | Rejection::TokenExists { .. }
             | Rejection::Saved { .. }
+            | Rejection::PreconditionFailed { .. }
             | Rejection::StaleSession { .. },
         ) => {}
     }

@@ -166,8 +166,7 @@ impl PayloadStore {
 
 /// The new payload in a command that changes jobs.
 fn changed_payload(command: &Command) -> Option<&Bytes> {
-    let Command::Operate(operation) = command else { return None };
-    let change = match &operation.action {
+    let change = match &command.operation()?.action {
         Action::ChangeJob(one) => &one.change,
         Action::OnJobs(on) => match &on.action {
             BulkAction::Change(change) => change,

@@ -63,7 +63,7 @@ impl Row for JobThroughput {
 pub struct JobRunTotals {
     /// Jobs that were completed or failed for good.
     pub jobs: u64,
-    /// Jobs that failed for good.
+    /// Jobs that failed for good, or moved to a dead-letter queue.
     pub failed: u64,
     /// How long workers held jobs, ms, however the attempts ended.
     pub run_ms: u64,
@@ -72,10 +72,11 @@ pub struct JobRunTotals {
 impl JobRunTotals {
     pub(super) fn of(transitions: &[Transition]) -> Self {
         let mut usage = Self::default();
-        for Transition { kind, attempt, .. } in transitions {
+        for Transition { kind, attempt, is_dead_lettered, .. } in transitions {
+            let has_failed = *kind == TransitionKind::Failed || *is_dead_lettered;
             usage.add(&Self {
-                jobs: matches!(kind, TransitionKind::Completed | TransitionKind::Failed).into(),
-                failed: (*kind == TransitionKind::Failed).into(),
+                jobs: (has_failed || *kind == TransitionKind::Completed).into(),
+                failed: has_failed.into(),
                 run_ms: attempt.as_ref().map_or(0, |attempt| attempt.held_ms),
             });
         }
