@@ -18,11 +18,13 @@ import { route } from "./router";
 import { Login } from "./shell/login";
 import { Notices } from "./shell/notices";
 import { OfflineBanner } from "./shell/offline";
+import { OutageBanner } from "./shell/outage";
 import { isPaletteOpen, Palette } from "./shell/palette";
 import { onKeyDown, ShortcutHelp } from "./shell/shortcuts";
 import { Sidebar } from "./shell/sidebar";
 import { capitalize } from "./text/format";
 import { ActionDialog } from "./ui/action-dialog";
+import { ignoreDoubleClicks } from "./ui/double-click";
 
 function CurrentPage({ status }: { status: NodeStatus }) {
   const { page, name } = route.value;
@@ -71,6 +73,7 @@ function App() {
       <main class={error && "stale"}>
         <div class="page">
           <OfflineBanner />
+          {page !== "overview" && !error && <OutageBanner />}
           {status.value && <CurrentPage status={status.value} />}
         </div>
       </main>
@@ -83,6 +86,7 @@ function App() {
 }
 
 addEventListener("keydown", onKeyDown);
+ignoreDoubleClicks();
 void pollForever();
 document.body.replaceChildren();
 render(<App />, document.body);

@@ -133,7 +133,7 @@ test("a queue is paused, resumed by Undo, limited and purged", async (t) => {
   const { max_leased, max_jobs, rate_per_second } = await queue();
   assert.deepEqual([max_leased, max_jobs, rate_per_second], [5, null, 9]);
   await press(page, "Cancel all jobs…");
-  await press(page, "Cancel 3 jobs");
+  await press(page, "Cancel all jobs");
   await see(page, "3 jobs of mail cancelled");
   assert.deepEqual(await counts("mail"), { cancelled: 3 });
 });

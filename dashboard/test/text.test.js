@@ -5,7 +5,10 @@ import { DURATIONS, NOT_DURATIONS } from "./support/durations.js";
 import { importSource } from "./support/source.js";
 
 process.env.TZ = "America/New_York";
-const source = await importSource("api/json", "text/call", "text/filter", "text/format", "text/leader", "text/outline", "text/parse");
+const source = await importSource(
+  "api/json",
+  ...["call", "cron", "filter", "format", "leader", "outline", "parse"].map((name) => `text/${name}`),
+);
 const { ExactNumber, firstLine, looksLikeCondition, outline, parseConditions, parseDuration } = source;
 const { parseWholeNumber, pretty, problemOf, time } = source;
 const NOW = 1_800_000_000_000;
@@ -132,4 +135,15 @@ test("a payload reads as arguments, wherever it is cut", () => {
     if (end > django.indexOf("}}") + 1) assert.equal(text, read(django));
     else assert.match(text, /^[^…_]*…[^…]*$/);
   }
+});
+
+test("a cron expression is described with Sunday as 0 or 7, and without a count of one", () => {
+  const texts = {
+    "0 9 * * 0-7": "Every day at 09:00",
+    "0 9 * * 7": "On Sundays at 09:00",
+    "0 9 * * 5-7": "On Fridays, Saturdays and Sundays at 09:00",
+    "*/1 * * * *": "Every minute",
+    "5 */1 * * *": "Every hour at :05",
+  };
+  for (const [cron, text] of Object.entries(texts)) assert.equal(source.describeCron(cron), text, cron);
 });

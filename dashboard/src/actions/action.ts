@@ -1,9 +1,10 @@
 // An action is one change that the page can make: its button, its command and its call. An action that can be undone
 // runs at once and offers Undo. Any other asks first, and says how many jobs it affects.
 import { signal } from "@preact/signals";
-import type { CallName } from "../api/client";
-import { now } from "../api/clock";
+import { forgetKeys } from "../api/change";
+import { token, type CallName } from "../api/client";
 import { refreshAll } from "../api/live";
+import { route } from "../router";
 
 interface Button {
   /** Ends with … if a dialog follows. */
@@ -39,9 +40,16 @@ export interface Confirmation {
   /** The label of a checkbox that the user must tick. */
   consent?: string;
   button: string;
-  /** A job to retry first, and the button that then retries the others. */
-  trial?: { workId: string; button: string };
+  /** A job to retry first, and how to retry the others afterwards. */
+  trial?: { workId: string; button: string; run: Action["run"] };
 }
+
+/** An action or form whose dialog needs a fresh count. */
+export interface Counting extends Button {
+  prepare: () => Promise<Action | Form>;
+}
+
+export type AnyAction = Action | Form | Counting;
 
 /** An action that needs input. */
 export interface Form<Name extends string = string> extends Button {
@@ -54,6 +62,8 @@ export interface Form<Name extends string = string> extends Button {
 
 export interface Field {
   label: string;
+  /** What the server's errors call the field, besides its own name. */
+  apiNames?: string[];
   /** The first value. It may be a function, if making it takes long. */
   value?: string | number | null | (() => string);
   placeholder?: string;
@@ -81,9 +91,12 @@ interface Notice {
 
 /** The action or form whose dialog is open. */
 export const opened = signal<Action | Form | undefined>();
-/** The time at which the dialog was opened, ms since the Unix epoch. */
-export let openedAtMs = 0;
 export const notices = signal<Notice[]>([]);
+/** The command of the last action without a dialog, if it failed. Its next try is the same request. */
+let failedCommand: string | undefined;
+
+// A dialog is about the page behind it, as the current token sees it.
+for (const context of [route, token]) context.subscribe(() => (opened.value = undefined));
 
 export function notify(notice: Notice) {
   notices.value = [...notices.value.slice(-2), notice];
@@ -95,17 +108,32 @@ export function dismiss(notice: Notice) {
 }
 
 /** Runs an action, or opens its dialog. */
-export async function start(action: Action | Form): Promise<void> {
-  if ("fields" in action || action.confirm) {
-    openedAtMs = now();
-    opened.value = action;
-    return;
-  }
+export async function start(action: AnyAction): Promise<void> {
   try {
-    notify({ text: await action.run(), undo: action.undo?.() });
+    if ("prepare" in action) return await openAfterCounting(action);
+    if ("fields" in action || action.confirm) return open(action);
+    await runAtOnce(action);
   } catch (error) {
-    if (error instanceof OverridableError) return start(error.override);
+    if (error instanceof OverridableError) return open(error.override);
     notify({ text: (error as Error).message, isError: true });
   }
   await refreshAll();
+}
+
+function open(action: Action | Form) {
+  forgetKeys();
+  opened.value = action;
+}
+
+async function openAfterCounting({ prepare }: Counting) {
+  const place = route.value;
+  const action = await prepare();
+  if (route.value === place && !opened.value) open(action);
+}
+
+async function runAtOnce(action: Action) {
+  if (action.command !== failedCommand) forgetKeys();
+  failedCommand = action.command;
+  notify({ text: await action.run(), undo: action.undo?.() });
+  failedCommand = undefined;
 }

@@ -1,10 +1,16 @@
-// Actions on many jobs.
+// Actions on many jobs. Each counts its jobs when its dialog opens, and then changes only those.
+import { change, forgetKeys } from "../api/change";
 import { call } from "../api/client";
 import { filterOf } from "../api/jobs";
-import type { BulkRequest, ErrorGroup, Job, JobFilter } from "../api/types.gen";
+import { isUpgrading } from "../api/status";
+import type { BulkRequest, BulkSummary, ErrorGroup, Job, JobFilter } from "../api/types.gen";
+import { withParameter } from "../router";
 import { command, filterFlags } from "../text/command";
 import { capitalize, firstLine, number, plural } from "../text/format";
-import { openedAtMs, type Action, type Form, type Progress } from "./action";
+import type { Action, Confirmation, Counting, Form, Progress } from "./action";
+
+/** The most jobs that one call changes. */
+const JOBS_PER_CALL = 300;
 
 export const VERBS = {
   retry: { tone: "primary", done: "retried", effect: "Retried jobs go back to their queue, with a fresh count of attempts." },
@@ -20,117 +26,191 @@ export type Verb = keyof typeof VERBS;
 /** The jobs that an action applies to. */
 export interface Target {
   where: JobFilter;
-  /** `41 jobs` */
-  title: string;
-  command: (...words: string[]) => string;
+  command: (counted: Counted, ...words: string[]) => string;
 }
 
-export function matching(query: URLSearchParams, count: number | undefined): Target {
+/** The jobs of a target at one moment. */
+interface Counted extends BulkSummary {
+  count: number;
+  firstId: string;
+  /** Leaves out the jobs that have arrived or changed since. */
+  where: JobFilter;
+  /** How far the action has come. After an error, the next press continues there. */
+  position: { changed: number; after?: string };
+}
+
+export function matching(query: URLSearchParams): Target {
   return {
     where: filterOf(query),
-    title: count === undefined ? "all matching jobs" : plural(count, "job"),
-    command: (...words) => {
-      // The command line lacks this condition, and would affect more jobs without it.
+    command: ({ count, counted_at_ms }, ...words) => {
+      // The command line lacks this condition, and would affect other jobs without it.
       if (query.has("retrying")) return "";
-      const hasCondition = [...query.keys()].some((key) => key !== "state");
-      // `queue discard` takes only failed jobs, and has no `--state`. The commands require a condition besides the state.
-      const conditions = new URLSearchParams([...query].filter(([key]) => key !== "state" || words[0] !== "discard"));
-      return command(...words, ...filterFlags(conditions), ...(hasCondition ? [] : ["--added-before", "0s"]), "--all");
+      // `queue discard` takes only failed jobs, and has no `--state`.
+      const conditions = words[0] === "discard" ? withParameter(query, "state") : query;
+      const counted = withParameter(conditions, "unchanged_since_ms", String(counted_at_ms));
+      return command(...words, ...filterFlags(counted), "--limit", String(count));
     },
   };
 }
 
 export function selected(jobs: Job[]): Target {
   const ids = jobs.map(({ work_id }) => work_id);
-  return {
-    where: { work_ids: ids, state: [...new Set(jobs.map(({ state }) => state))] },
-    title: plural(ids.length, "job"),
-    command: (...words) => command(...words, ...ids),
-  };
+  const where = { work_ids: ids, state: [...new Set(jobs.map(({ state }) => state))] };
+  // With ids, the command skips completed jobs.
+  return { where, command: (_, ...words) => (includesCompleted(where) ? "" : command(...words, ...ids)) };
 }
 
-/** Repeats the call until the server has seen all jobs, or the user stops it. */
-async function runBulk(request: BulkRequest, done: string, progress?: Progress): Promise<string> {
-  let [count, skipped] = [0, 0];
-  const summary = () => `${plural(count, "job")} ${done}${skipped ? `, ${number(skipped)} skipped` : ""}`;
-  let after: string | undefined;
+const includesCompleted = ({ state = [] }: JobFilter) => state.includes("completed");
+
+async function countJobs(request: BulkRequest): Promise<Counted> {
+  const answer = await call("POST /work/bulk", {}, { ...request, dry_run: true, summary: true }, { timeoutMs: 60_000 });
+  const { count, summary, work_ids: [firstId] = [] } = answer;
+  if (!summary || !firstId) throw new Error("No job matches any more.");
+  const where = { ...request.where, unchanged_since_ms: summary.counted_at_ms };
+  return { ...summary, count, firstId, where, position: { changed: 0 } };
+}
+
+/** Repeats the call until it has changed the counted jobs, the server has seen all jobs, or the user stops it. */
+async function runBulk(request: Omit<BulkRequest, "where">, counted: Counted, done: string, progress?: Progress): Promise<string> {
+  const { count, where, position } = counted;
+  const outcome = () => `${plural(position.changed, "job")} ${done}`;
   try {
     do {
-      const answer = await call("POST /work/bulk", {}, { ...request, after, by: "dashboard" }, 60_000);
-      count += answer.count;
-      skipped += answer.skipped ?? 0;
-      progress?.onDone(count);
-      if (answer.stopped) throw new Error(answer.stopped);
-      after = answer.next ?? undefined;
-    } while (after && !progress?.signal.aborted);
+      const limit = Math.min(JOBS_PER_CALL, count - position.changed);
+      const page = { ...request, where, limit, after: position.after, by: "dashboard" };
+      const answer = await change("POST /work/bulk", {}, page, { timeoutMs: 60_000 });
+      position.changed += answer.count;
+      progress?.onDone(position.changed);
+
+      if (answer.stopped) {
+        // The server would repeat this answer for the same key.
+        forgetKeys();
+        throw new Error(answer.stopped);
+      }
+      position.after = position.changed < count ? (answer.next ?? undefined) : undefined;
+    } while (position.after && !progress?.signal.aborted);
   } catch (error) {
-    throw count ? new Error(`${summary()}, then it stopped: ${(error as Error).message}`) : error;
+    throw position.changed ? new Error(`${outcome()}, then it stopped: ${(error as Error).message}`) : error;
   }
-  return `${after ? "Stopped: " : ""}${summary()}${skipped ? ". Try a skipped job on its own page to see why" : ""}`;
+
+  if (position.after) return `Stopped: ${outcome()}`;
+  if (position.changed === count) return outcome();
+  const skipped = number(count - position.changed);
+  return `${outcome()}, ${skipped} skipped: they changed meanwhile, or the server refused them. A job's own page shows why`;
 }
 
-/** Leaves out the jobs that the user hasn't seen: those that failed, or were added, after the dialog was opened. */
-function withoutNewJobs(verb: Verb, where: JobFilter): JobFilter {
-  if (verb === "retry" || where.work_ids) return where;
-  const bound = verb === "discard" ? "ended_before_ms" : "added_before_ms";
-  return { ...where, [bound]: Math.min(where[bound] ?? Infinity, openedAtMs) };
+/** Says what happens to the jobs that wait for cancelled or discarded ones. */
+export const effectOnDependents = (count: string, them: "it" | "them") =>
+  `Jobs that depend on ${them} (${count}) fail too, unless they run after a failure:`;
+
+/** Adds the other jobs that would change to a dialog's text. */
+function withRelatives(text: string, childrenAre: string, { children, dependents, dependent_ids }: Counted) {
+  const sentences = [text];
+  if (children) sentences.push(`Their children (${number(children)}) are ${childrenAre} too, with all descendants.`);
+  if (dependents) sentences.push(effectOnDependents(number(dependents), "them"));
+
+  const more = dependents > dependent_ids.length ? ["…"] : [];
+  return { text: sentences.join(" "), names: dependents ? [...dependent_ids, ...more] : undefined };
 }
 
-export function bulkAction(verb: Verb, target: Target) {
+function effectOnCompleted(): string {
+  const workflows = isUpgrading.value ? "repeat every step" : "are skipped, because they would repeat every step";
+  return `Completed jobs do all their work again. Completed workflows ${workflows}.`;
+}
+
+function countedAction(verb: Verb, target: Target, counted: Counted) {
   const { tone, done, effect } = VERBS[verb];
-  const button = `${capitalize(verb)} ${target.title}`;
+  const button = `${capitalize(verb)} ${plural(counted.count, "job")}`;
+  const isRerun = includesCompleted(counted.where);
+  const confirm: Confirmation = {
+    title: `${button}?`,
+    ...withRelatives(isRerun ? effectOnCompleted() : effect, verb === "retry" ? "retried" : "cancelled", counted),
+    consent: isRerun ? "I have checked that this work may be done twice" : undefined,
+    button,
+  };
   return {
-    label: `${capitalize(verb)}…`,
+    label: button,
     tone,
     requires: "POST /work/bulk",
-    command: target.command(verb),
-    confirm: { title: `${button}?`, text: effect, button },
-    run: (progress?: Progress) => runBulk({ do: verb, where: withoutNewJobs(verb, target.where) }, done, progress),
+    command: target.command(counted, verb),
+    confirm,
+    run: (progress?: Progress) => runBulk({ do: verb }, counted, done, progress),
   } satisfies Action;
 }
 
-/** Retries or discards the failed jobs of an error group that meet the conditions in `query`. */
-export function groupAction(verb: "retry" | "discard", group: ErrorGroup, query: URLSearchParams): Action {
-  const { count, example, error, label = error, work_id } = group;
-  const differs = firstLine(label) !== firstLine(example) && firstLine(label).includes("#");
-  const differences = differs ? " Their errors differ where # stands, and all of them are included." : "";
-  const action = bulkAction(verb, matching(query, count));
-  const hasTrial = verb === "retry" && count > 1;
-  const trial = hasTrial ? { workId: work_id, button: `Retry the other ${number(count - 1)}` } : undefined;
+export function bulkAction(verb: Verb, target: Target): Counting {
   return {
-    ...action,
-    label: hasTrial ? `Retry ${number(count)}…` : action.label,
-    confirm: { ...action.confirm, text: action.confirm.text + differences, error: firstLine(label), trial },
+    label: `${capitalize(verb)}…`,
+    tone: VERBS[verb].tone,
+    requires: "POST /work/bulk",
+    prepare: async () => countedAction(verb, target, await countJobs({ do: verb, where: target.where })),
   };
 }
 
-export function moveJobs(target: Target): Form<"queue"> {
+function trialOf(counted: Counted): Confirmation["trial"] {
+  const { count, firstId } = counted;
+  if (count < 2) return undefined;
   return {
-    label: "Move…",
-    requires: "POST /work/bulk",
-    title: `Move ${target.title} to another queue`,
-    button: `Move ${target.title}`,
-    fields: { queue: { label: "New queue", kind: "queue", isRequired: true } },
-    toAction: ({ queue }) => ({
-      command: target.command("move", "--to", queue),
-      run: (progress) => runBulk({ do: "change", where: target.where, change: { queue } }, `moved to ${queue}`, progress),
-    }),
+    workId: firstId,
+    button: `Retry the other ${number(count - 1)}`,
+    run: (progress) => runBulk({ do: "retry" }, { ...counted, count: count - 1 }, VERBS.retry.done, progress),
   };
+}
+
+/** Retries or discards the failed jobs of an error group that meet the conditions in `query`. */
+export function groupAction(verb: "retry" | "discard", group: ErrorGroup, query: URLSearchParams): Counting {
+  const { count, example, error, label = error } = group;
+  const differs = firstLine(label) !== firstLine(example) && firstLine(label).includes("#");
+  const differences = differs ? "Their errors differ where # stands, and all of them are included. " : "";
+  const target = matching(query);
+  const button = bulkAction(verb, target);
+  return {
+    ...button,
+    label: verb === "retry" && count > 1 ? `Retry ${number(count)}…` : button.label,
+    async prepare() {
+      const counted = await countJobs({ do: verb, where: target.where });
+      const action = countedAction(verb, target, counted);
+      const trial = verb === "retry" ? trialOf(counted) : undefined;
+      return { ...action, confirm: { ...action.confirm, text: differences + action.confirm.text, error: firstLine(label), trial } };
+    },
+  };
+}
+
+export function moveJobs(target: Target): Counting {
+  const button = { label: "Move…", requires: "POST /work/bulk" } as const;
+  async function prepare(): Promise<Form<"queue">> {
+    // The count doesn't depend on the new queue.
+    const counted = await countJobs({ do: "change", where: target.where, change: { queue: "default" } });
+    const jobs = plural(counted.count, "job");
+    return {
+      ...button,
+      title: `Move ${jobs} to another queue`,
+      button: `Move ${jobs}`,
+      fields: { queue: { label: "New queue", kind: "queue", isRequired: true } },
+      toAction: ({ queue }) => ({
+        command: target.command(counted, "move", "--to", queue),
+        run: (progress) => runBulk({ do: "change", change: { queue } }, counted, `moved to ${queue}`, progress),
+      }),
+    };
+  }
+  return { ...button, prepare };
 }
 
 /** Returns the moved dead letters among the jobs to their source queues. */
-export function moveJobsBack(target: Target): Action {
-  return {
-    label: "Move back…",
-    requires: "POST /work/bulk",
-    command: target.command("move", "--back"),
-    confirm: {
-      title: `Move ${target.title} back?`,
-      text:
-        "Each dead letter returns to its source queue, with a fresh count of attempts. " +
-        "Running jobs, and jobs that weren't moved as dead letters, stay.",
-      button: "Move back",
-    },
-    run: (progress) => runBulk({ do: "change", where: target.where, change: { back: true } }, "moved back", progress),
-  };
+export function moveJobsBack(target: Target): Counting {
+  const button = { label: "Move back…", requires: "POST /work/bulk" } as const;
+  const request = { do: "change", change: { back: true } } as const;
+  const text =
+    "Each dead letter returns to its source queue, with a fresh count of attempts. " +
+    "Running jobs, and jobs that weren't moved as dead letters, stay.";
+  async function prepare(): Promise<Action> {
+    const counted = await countJobs({ ...request, where: target.where });
+    return {
+      ...button,
+      command: target.command(counted, "move", "--back"),
+      confirm: { title: `Move ${plural(counted.count, "job")} back?`, ...withRelatives(text, "retried", counted), button: "Move back" },
+      run: (progress) => runBulk(request, counted, "moved back", progress),
+    };
+  }
+  return { ...button, prepare };
 }

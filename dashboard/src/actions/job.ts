@@ -1,17 +1,27 @@
 // Actions on a single job.
-import { call, CallError } from "../api/client";
+import { change, randomId } from "../api/change";
+import { call, CallError, type Versioned } from "../api/client";
 import { isBatch } from "../api/jobs";
-import { parseExactly, pretty } from "../api/json";
-import type { GetResponse, Job, RetryRequest } from "../api/types.gen";
+import { keepsNumbers, parseExactly, pretty } from "../api/json";
+import type { ChangeRequest, GetResponse, Job, RetryRequest } from "../api/types.gen";
 import { command, flags } from "../text/command";
-import { capitalize, shortKey } from "../text/format";
+import { capitalize, number, shortKey } from "../text/format";
 import { parseWholeNumber } from "../text/parse";
 import { OverridableError, type Action, type Confirmation, type Form } from "./action";
-import { VERBS, type Verb } from "./bulk";
+import { effectOnDependents, VERBS, type Verb } from "./bulk";
 
 const CALLS = { retry: "POST /work/retry", cancel: "POST /work/cancel", discard: "POST /work/discard" } as const;
 
+/** A job as the page has shown it. The server refuses a change if the job has changed since. */
+export type SeenJob = Versioned<Pick<Job, "work_id">>;
+
+/** `GET /work/get` lists at most this many dependents. */
+const DEPENDENTS_MAX = 100;
+
 export function parsePayload(text: string, noun = "payload"): unknown {
+  if (!keepsNumbers() && /\d/.test(text))
+    throw new Error(`This browser could alter numbers in the ${noun}. Update it, or use the command line.`);
+
   try {
     return parseExactly(text);
   } catch (error) {
@@ -30,20 +40,38 @@ function effectOnChildren(verb: Verb, job: Job): string {
 /** Nothing shows whether a completed job had steps, so every one gets this. */
 const RUNS_AGAIN = "It has completed, so all its work is done again. A workflow repeats every step, even if it had refunded the first run.";
 
-export function jobAction(verb: Verb, job: GetResponse): Action {
-  const { work_id, children } = job;
-  const { tone, done, effect } = VERBS[verb];
-  const label = capitalize(verb);
-  const isRerun = verb === "retry" && job.state === "completed";
-  const asks = verb !== "retry" || isRerun || children !== undefined;
-  const text = isRerun ? RUNS_AGAIN : children ? `${effectOnChildren(verb, job)} ${effect}` : effect;
+function confirmationOf(verb: Verb, job: GetResponse): Confirmation | undefined {
+  const { work_id, state, children, dependents = [] } = job;
+  const title = `${capitalize(verb)} ${work_id}?`;
+  const button = `${capitalize(verb)} the ${isBatch(job) ? "batch" : "job"}`;
+  const text = children ? `${effectOnChildren(verb, job)} ${VERBS[verb].effect}` : VERBS[verb].effect;
+
+  if (verb === "retry" && state === "completed")
+    return { title, button, text: RUNS_AGAIN, consent: "I have checked that this work may be done twice" };
+  if (verb === "retry") return children && { title, button, text };
+  if (!dependents.length) return { title, button, text };
+
+  const count = `${number(dependents.length)}${dependents.length < DEPENDENTS_MAX ? "" : " or more"}`;
+  return { title, button, text: `${text} ${effectOnDependents(count, "it")}`, names: dependents.map((other) => other.work_id) };
+}
+
+export function jobAction(verb: Verb, job: Versioned<GetResponse>): Action {
+  const { work_id, recordVersion } = job;
+  const confirm = confirmationOf(verb, job);
+  const options = job.state === "completed" ? { force: true } : {};
+  const calls = {
+    retry: () => retry(job, options),
+    // A cancel is meant for any unfinished state, and the server refuses the others.
+    cancel: () => call(CALLS.cancel, {}, { work_id }),
+    discard: () => change(CALLS.discard, {}, { work_id }, { ifVersion: recordVersion }),
+  };
   return {
-    label: asks ? `${label}…` : label,
-    tone,
+    label: `${capitalize(verb)}${confirm ? "…" : ""}`,
+    tone: VERBS[verb].tone,
     requires: CALLS[verb],
-    command: command(verb, work_id),
-    confirm: asks ? { title: `${label} ${work_id}?`, text, button: `${label} the ${isBatch(job) ? "batch" : "job"}` } : undefined,
-    run: () => (verb === "retry" ? retry(work_id) : call(CALLS[verb], {}, { work_id })).then(() => `${work_id} ${done}`),
+    command: verb === "retry" ? retryCommand(work_id, options) : command(verb, work_id),
+    confirm,
+    run: () => calls[verb]().then(() => `${work_id} ${VERBS[verb].done}`),
   };
 }
 
@@ -56,74 +84,75 @@ function retryCommand(work_id: string, { fresh, only = [], force, ignore_depende
   return command("retry", work_id, ...only.map((name) => `--only=${name}`), ...chosen);
 }
 
-async function retry(work_id: string, options: RetryOptions = {}) {
+async function retry(job: SeenJob, options: RetryOptions = {}) {
   try {
-    await call(CALLS.retry, {}, { work_id, ...options });
+    await change(CALLS.retry, {}, { work_id: job.work_id, ...options }, { ifVersion: job.recordVersion });
   } catch (error) {
     if (!(error instanceof CallError)) throw error;
     const { field, later_steps } = error.details ?? {};
     if (Array.isArray(later_steps))
-      throw new OverridableError(error.message, forceRetry(work_id, options, error.message, later_steps.map(String)));
-    if (field === "force") throw new OverridableError(error.message, forceRepeat(work_id, options, error.message));
-    if (field === "ignore_dependencies") throw new OverridableError(error.message, retryIgnoringDependencies(work_id, options));
+      throw new OverridableError(error.message, forceRetry(job, options, error.message, later_steps.map(String)));
+    if (field === "force") throw new OverridableError(error.message, forceRepeat(job, options, error.message));
+    if (field === "ignore_dependencies") throw new OverridableError(error.message, retryIgnoringDependencies(job, options));
     throw error;
   }
 }
 
-function retryAnyway(work_id: string, options: RetryOptions, confirm: Confirmation): Action {
+function retryAnyway(job: SeenJob, options: RetryOptions, confirm: Confirmation): Action {
   return {
     label: "Retry anyway…",
     tone: "danger",
     requires: CALLS.retry,
-    command: retryCommand(work_id, options),
+    command: retryCommand(job.work_id, options),
     confirm,
-    run: () => retry(work_id, options).then(() => `${work_id} retried`),
+    run: () => retry(job, options).then(() => `${job.work_id} retried`),
   };
 }
 
-function retryIgnoringDependencies(work_id: string, options: RetryOptions): Action {
+function retryIgnoringDependencies(job: SeenJob, options: RetryOptions): Action {
   const confirm = {
-    title: `Retry ${work_id} without its dependencies?`,
+    title: `Retry ${job.work_id} without its dependencies?`,
     text: "A job that it depends on expired or became a dead letter, and can't be retried any more. This job would run without that work.",
     button: "Ignore dependencies and retry",
   };
-  return retryAnyway(work_id, { ...options, ignore_dependencies: true }, confirm);
+  return retryAnyway(job, { ...options, ignore_dependencies: true }, confirm);
 }
 
-function forceRetry(work_id: string, options: RetryOptions, refusal: string, laterSteps: string[]): Action {
+function forceRetry(job: SeenJob, options: RetryOptions, refusal: string, laterSteps: string[]): Action {
   const confirm = {
-    title: `${work_id} has already acted on this outcome`,
+    title: `${job.work_id} has already acted on this outcome`,
     refusal,
     text: "A retry doesn't undo the steps that began after it:",
     names: laterSteps,
     consent: "I have checked these steps, and the job may take another path",
     button: "Force the retry",
   };
-  return retryAnyway(work_id, { ...options, force: true }, confirm);
+  return retryAnyway(job, { ...options, force: true }, confirm);
 }
 
 /** For a completed workflow, or a child whose parent has gone on. The server no longer knows which steps followed. */
-function forceRepeat(work_id: string, options: RetryOptions, refusal: string): Action {
+function forceRepeat(job: SeenJob, options: RetryOptions, refusal: string): Action {
   const confirm = {
-    title: `Run ${work_id} again?`,
+    title: `Run ${job.work_id} again?`,
     refusal,
     text: "A retry doesn't undo a refund or any other compensation.",
     consent: "I have checked that this work may still be done",
     button: "Force the retry",
   };
-  return retryAnyway(work_id, { ...options, force: true }, confirm);
+  return retryAnyway(job, { ...options, force: true }, confirm);
 }
 
 /** The server also retries a stopped job by itself, at growing intervals. */
-export const retryStoppedJob = (work_id: string): Action => ({
+export const retryStoppedJob = (job: SeenJob): Action => ({
   label: "Retry now",
   tone: "primary",
   requires: CALLS.retry,
-  command: command("retry", work_id),
-  run: () => retry(work_id).then(() => `${work_id} retried`),
+  command: command("retry", job.work_id),
+  run: () => retry(job).then(() => `${job.work_id} retried`),
 });
 
-export function startJobOver({ work_id, children }: GetResponse): Action {
+export function startJobOver(job: Versioned<GetResponse>): Action {
+  const { work_id, children } = job;
   return {
     label: "Start over…",
     tone: "danger",
@@ -137,12 +166,13 @@ export function startJobOver({ work_id, children }: GetResponse): Action {
         "To resume where it stopped, use Retry.",
       button: "Forget and retry",
     },
-    run: () => retry(work_id, { fresh: true }).then(() => `${work_id} starts over`),
+    run: () => retry(job, { fresh: true }).then(() => `${work_id} starts over`),
   };
 }
 
 /** Runs one failed step, or the unsuccessful children of one set, again. */
-export function retryOnly(work_id: string, name: string, what: "step" | "children"): Action {
+export function retryOnly(job: SeenJob, name: string, what: "step" | "children"): Action {
+  const { work_id } = job;
   const options = { only: [name] };
   return {
     label: what === "step" ? "Retry this step…" : "Retry these children…",
@@ -153,7 +183,7 @@ export function retryOnly(work_id: string, name: string, what: "step" | "childre
       text: `${what === "step" ? "This step runs" : "Its unsuccessful children run"} again, and all other outcomes stay.`,
       button: `Retry the ${what}`,
     },
-    run: () => retry(work_id, options).then(() => `${work_id} retried`),
+    run: () => retry(job, options).then(() => `${work_id} retried`),
   };
 }
 
@@ -162,11 +192,7 @@ function commandWithName(verb: string, work_id: string, name: string, options: s
   return command(verb, ...(name.startsWith("-") ? [...options, "--", work_id, name] : [work_id, name, ...options]));
 }
 
-/** An id that stays the same within a dialog, so that a second try after a lost response does nothing twice. */
-const dialogId = () => [...crypto.getRandomValues(new Uint32Array(3))].map((part) => part.toString(36)).join("");
-
 export function sendMessage(work_id: string, topics: string[]): Form<"topic" | "value"> {
-  const key = dialogId();
   return {
     label: "Send message…",
     tone: "primary",
@@ -181,7 +207,7 @@ export function sendMessage(work_id: string, topics: string[]): Form<"topic" | "
       const value = values.value ? parsePayload(values.value, "value") : undefined;
       return {
         command: commandWithName("send", work_id, topic, flags({ value: JSON.stringify(value) })),
-        run: () => call("POST /work/send", {}, { work_id, topic, value, key }).then(() => `Message sent to ${work_id}`),
+        run: () => change("POST /work/send", {}, { work_id, topic, value }).then(() => `Message sent to ${work_id}`),
       };
     },
   };
@@ -194,27 +220,34 @@ export const wakeJob = (work_id: string, name: string): Action => ({
   run: () => call("POST /work/wake", {}, { work_id, name }).then(() => `${work_id} woken`),
 });
 
-export function moveJobBack(work_id: string, source: string): Action {
+function changeJob({ work_id, recordVersion }: SeenJob, changes: Omit<ChangeRequest, "work_id">) {
+  return change("POST /work/change", {}, { work_id, ...changes, by: "dashboard" }, { ifVersion: recordVersion });
+}
+
+export function moveJobBack(job: SeenJob, source: string): Action {
+  const { work_id } = job;
   return {
     label: "Move back",
     tone: "primary",
     requires: "POST /work/change",
     command: command("move", "--back", work_id),
-    run: () => call("POST /work/change", {}, { work_id, back: true, by: "dashboard" }).then(() => `${work_id} moved back to ${source}`),
+    run: () => changeJob(job, { back: true }).then(() => `${work_id} moved back to ${source}`),
   };
 }
 
-export function runJobNow(work_id: string): Action {
+export function runJobNow(job: SeenJob): Action {
+  const { work_id } = job;
   return {
     label: "Run now",
     requires: "POST /work/change",
     command: command("change", work_id, "--delay", "0s"),
-    run: () => call("POST /work/change", {}, { work_id, delay_ms: 0, by: "dashboard" }).then(() => `${work_id} is ready to run`),
+    run: () => changeJob(job, { delay_ms: 0 }).then(() => `${work_id} is ready to run`),
   };
 }
 
 export function addJob(queue?: string): Form<"queue" | "type" | "payload" | "priority" | "delay"> {
-  const work_id = dialogId();
+  // The id stays within a dialog, so that a second try after a lost response adds no second job.
+  const work_id = randomId();
   return {
     label: "Add a job…",
     requires: "POST /work/add",
@@ -222,10 +255,10 @@ export function addJob(queue?: string): Form<"queue" | "type" | "payload" | "pri
     button: "Add the job",
     fields: {
       queue: { label: "Queue", kind: "queue", value: queue, placeholder: "default" },
-      type: { label: "Type", placeholder: "default" },
+      type: { label: "Type", apiNames: ["work_type"], placeholder: "default" },
       payload: { label: "Payload (JSON)", kind: "json", value: "{}" },
       priority: { label: "Priority (0 to 100)", kind: "number", placeholder: "50" },
-      delay: { label: "Delay", placeholder: "none, or 10m" },
+      delay: { label: "Delay", apiNames: ["delay_ms"], placeholder: "none, or 10m" },
     },
     toAction({ queue, type, priority, delay, ...values }) {
       const payload = parsePayload(values.payload);
@@ -246,7 +279,7 @@ export function addJob(queue?: string): Form<"queue" | "type" | "payload" | "pri
 }
 
 /** Changes a waiting job, or changes a failed job and then retries it. */
-export function editJob(job: Job): Form<"queue" | "priority" | "payload"> {
+export function editJob(job: Versioned<Job>): Form<"queue" | "priority" | "payload"> {
   const { work_id } = job;
   const isRetry = job.state === "failed";
   return {
@@ -270,8 +303,9 @@ export function editJob(job: Job): Form<"queue" | "priority" | "payload"> {
           .filter(Boolean)
           .join(" && "),
         async run() {
-          if (changes.length) await call("POST /work/change", {}, { work_id, payload, queue, priority, by: "dashboard" });
-          if (isRetry) await retry(work_id);
+          if (changes.length) await changeJob(job, { payload, queue, priority });
+          // The change has given the job another version. The server still refuses to repeat a job that has completed since.
+          if (isRetry) await retry(changes.length ? { work_id } : job);
           return `${work_id} ${changes.length ? "changed" : "unchanged"}${isRetry ? " and retried" : ""}`;
         },
       };

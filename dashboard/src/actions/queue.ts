@@ -1,5 +1,6 @@
 // Actions on a queue.
-import { call } from "../api/client";
+import { change } from "../api/change";
+import { call, type Versioned } from "../api/client";
 import type { Queue, SetQueueRequest } from "../api/types.gen";
 import { command, flags } from "../text/command";
 import { exactDuration, number, plural, shortKey } from "../text/format";
@@ -88,7 +89,7 @@ export function resumeShare(name: string, share: string): Action {
       text: "This ends its pause and the current period of its rate limit, so its jobs can start at once.",
       button: "Resume the share",
     },
-    run: () => call("POST /queues/{name}/resume", { name }, { share }).then(() => `Share ${shortKey(share)} resumed`),
+    run: () => change("POST /queues/{name}/resume", { name }, { share }).then(() => `Share ${shortKey(share)} resumed`),
   };
 }
 
@@ -99,18 +100,21 @@ export function purgeQueue({ queue: name, jobs }: Queue): Action {
     requires: "POST /queues/{name}/purge",
     command: command("purge", name),
     confirm: {
-      title: `Cancel ${plural(jobs, "unfinished job")} of ${name}?`,
-      text: `${VERBS.cancel.effect} Failed jobs stay.`,
-      button: `Cancel ${plural(jobs, "job")}`,
+      title: `Cancel all unfinished jobs of ${name}?`,
+      text:
+        `The queue has ${plural(jobs, "unfinished job")}, and those that arrive until you confirm are cancelled too. ` +
+        `So are their children, and jobs that depend on them fail. ${VERBS.cancel.effect} Failed jobs stay.`,
+      button: "Cancel all jobs",
     },
-    run: () => call("POST /queues/{name}/purge", { name }, {}).then(({ count = 0 }) => `${plural(count, "job")} of ${name} cancelled`),
+    run: () => change("POST /queues/{name}/purge", { name }, {}).then(({ count = 0 }) => `${plural(count, "job")} of ${name} cancelled`),
   };
 }
 
-export function editLimits(queue: Queue): Form<Limit> {
+export function editLimits(queue: Versioned<Queue>): Form<Limit> {
   const name = queue.queue;
   const fieldOf = (limit: Limit): Field => ({
     label: LIMITS[limit].label,
+    apiNames: limit === "share_rate" ? ["share_rate_period_ms"] : [],
     value: formatLimit(queue, limit),
     ...(TEXTS[limit] ? { placeholder: TEXTS[limit] } : { kind: "number", placeholder: LIMITS[limit].unset }),
   });
@@ -125,7 +129,7 @@ export function editLimits(queue: Queue): Form<Limit> {
       const limits = changed.reduce<SetQueueRequest>((all, limit) => ({ ...all, ...parseLimit(limit, values[limit]) }), {});
       return {
         command: command("set-queue", name, ...changed.flatMap((limit) => flags({ [LIMITS[limit].flag]: values[limit] || "none" }))),
-        run: () => call("PUT /queues/{name}", { name }, limits).then(() => `Limits of ${name} saved`),
+        run: () => change("PUT /queues/{name}", { name }, limits, { ifVersion: queue.recordVersion }).then(() => `Limits of ${name} saved`),
       };
     },
   };

@@ -1,7 +1,10 @@
 // Actions on a schedule.
-import { call, type CallError } from "../api/client";
+import { change } from "../api/change";
+import { call, type CallError, type Versioned } from "../api/client";
 import { pretty } from "../api/json";
+import { isUpgrading } from "../api/status";
 import type { AddRequest, MissedTimes, Overlapping, Schedule, SetScheduleRequest } from "../api/types.gen";
+import { href, navigate, route } from "../router";
 import { command, flags } from "../text/command";
 import { exactDuration } from "../text/format";
 import { parseDuration } from "../text/parse";
@@ -27,31 +30,40 @@ export function runSchedule(name: string): Action {
     label: "Run now",
     requires: "POST /schedules/{name}/run",
     command: command("schedule", "run", name),
-    run: () => call("POST /schedules/{name}/run", { name }, {}).then(({ work_id }) => `Job ${work_id} added`),
+    run: () => change("POST /schedules/{name}/run", { name }, {}).then(({ work_id }) => `Job ${work_id} added`),
   };
 }
 
-export function deleteSchedule(name: string): Action {
+export function deleteSchedule({ schedule: name, recordVersion }: Versioned<Schedule>): Action {
   return {
     label: "Delete…",
     tone: "danger",
     requires: "DELETE /schedules/{name}",
     command: command("schedule", "delete", name),
     confirm: { title: `Delete the schedule ${name}?`, text: "Jobs that it has already added stay.", button: "Delete the schedule" },
-    run: () => call("DELETE /schedules/{name}", { name }, {}).then(() => `${name} deleted`),
+    async run() {
+      await change("DELETE /schedules/{name}", { name }, {}, { ifVersion: recordVersion });
+      if (route.value.page === "schedules") navigate(href("schedules"));
+      return `${name} deleted`;
+    },
   };
 }
 
-/** Saving would silently replace a schedule of the same name. */
-async function requireUnused(name: string) {
+/** Returns the precondition of a new schedule. Without one, saving would replace a schedule of the same name. */
+async function requireUnused(name: string): Promise<string | undefined> {
+  if (!isUpgrading.value) return "none";
+
   const existing = await call("GET /schedules/{name}", { name }).catch((error: CallError) => {
     if (error.code !== "not_found") throw error;
   });
-  if (existing) throw new Error(`A schedule named ${name} already exists.`);
+  if (existing) throw new Error(`Schedule ${name} already exists.`);
+  return undefined;
 }
 
 /** Edits a schedule, or creates one. Settings of the job that the form doesn't show stay unchanged. */
-export function editSchedule(old?: Schedule): Form<"name" | "times" | "zone" | "queue" | "type" | "missed" | "overlap" | "payload"> {
+export function editSchedule(
+  old?: Versioned<Schedule>,
+): Form<"name" | "times" | "zone" | "queue" | "type" | "missed" | "overlap" | "payload"> {
   const { queue: oldQueue, work_type: oldType, payload: oldPayload = {}, ...otherSettings } = (old?.job ?? {}) as AddRequest;
   return {
     label: old ? "Edit…" : "New schedule…",
@@ -59,18 +71,19 @@ export function editSchedule(old?: Schedule): Form<"name" | "times" | "zone" | "
     title: old ? `Edit ${old.schedule}` : "New schedule",
     button: "Save",
     fields: {
-      name: { label: "Name", value: old?.schedule, kind: old && "fixed", isRequired: true },
+      name: { label: "Name", apiNames: ["schedule"], value: old?.schedule, kind: old && "fixed", isRequired: true },
       queue: { label: "Queue", kind: "queue", value: oldQueue, placeholder: "default" },
       times: {
         label: "Cron expression or interval",
+        apiNames: ["cron", "every_ms"],
         value: old?.every_ms ? exactDuration(old.every_ms) : old?.cron,
         placeholder: "0 3 * * *, or 5m",
         isRequired: true,
       },
-      zone: { label: "Time zone of the cron expression", value: old?.time_zone, placeholder: "UTC" },
+      zone: { label: "Time zone of the cron expression", apiNames: ["time_zone"], value: old?.time_zone, placeholder: "UTC" },
       missed: { label: "Runs missed during an outage", options: MISSED, value: old?.missed ?? "last" },
       overlap: { label: "If the last job hasn't ended", options: OVERLAP, value: old?.overlap ?? "add" },
-      type: { label: "Type", value: oldType, placeholder: "default" },
+      type: { label: "Type", apiNames: ["work_type"], value: oldType, placeholder: "default" },
       payload: { label: "Payload (JSON)", kind: "json", value: () => pretty(oldPayload) },
     },
     toAction({ name, times, zone, queue, type, missed, overlap, ...values }) {
@@ -92,8 +105,8 @@ export function editSchedule(old?: Schedule): Form<"name" | "times" | "zone" | "
         // The command would drop the other settings, so none is shown then.
         command: Object.keys(otherSettings).length ? "" : command("schedule", "set", name, queue || "default", ...timeFlags, ...otherFlags),
         async run() {
-          if (!old) await requireUnused(name);
-          const { hint } = await call("PUT /schedules/{name}", { name }, request);
+          const ifVersion = old ? old.recordVersion : await requireUnused(name);
+          const { hint } = await change("PUT /schedules/{name}", { name }, request, { ifVersion });
           return `${name} saved${hint ? `. ${hint}` : ""}`;
         },
       };

@@ -1,4 +1,5 @@
 // "Try one first": retries one job of many, and reports how its next attempt ends.
+import { change } from "../api/change";
 import { call } from "../api/client";
 import { sleep } from "../api/clock";
 import { ENDED } from "../api/jobs";
@@ -9,11 +10,19 @@ export interface Trial {
   text: string;
 }
 
-export async function runTrial(work_id: string, report: (trial: Trial) => void, signal: AbortSignal) {
+/** Calls `onLeft` once the job is no longer among the failed jobs that were counted. */
+export async function runTrial(work_id: string, report: (trial: Trial) => void, onLeft: () => void, signal: AbortSignal) {
   report({ state: "pending", text: "is being retried." });
   const before = await call("GET /work/get/{work_id}", { work_id });
+  if (before.state !== "failed") {
+    onLeft();
+    return report({ state: "failed", text: `wasn't retried: it is already ${before.state}.` });
+  }
+
   const lastToken = Math.max(0, ...before.attempts.map(({ token }) => token));
-  await call("POST /work/retry", {}, { work_id });
+  await change("POST /work/retry", {}, { work_id }, { ifVersion: before.recordVersion });
+  onLeft();
+
   while (!signal.aborted) {
     await sleep(400);
     if (document.hidden) continue;

@@ -40,16 +40,29 @@ interface Options {
   headers?: Record<string, string>;
 }
 
+/** An answer that shows one job, queue or schedule has its version. A change sends it back. */
+export type Versioned<Answer> = Answer & { recordVersion?: string };
+
 /** Makes a call and returns its JSON answer. */
 export async function call<Name extends CallName>(
   name: Name,
   parameters: Calls[Name]["parameters"],
   body?: Calls[Name]["body"],
-  timeoutMs = 15_000,
-): Promise<Calls[Name]["answer"]> {
-  const text = await (await send(name, parameters, body, { signal: AbortSignal.timeout(timeoutMs) })).text();
-  return (WITH_PAYLOADS.includes(name) ? parseExactly(text) : JSON.parse(text)) as Calls[Name]["answer"];
+  { timeoutMs = 15_000, headers }: { timeoutMs?: number; headers?: Options["headers"] } = {},
+): Promise<Versioned<Calls[Name]["answer"]>> {
+  const response = await send(name, parameters, body, { signal: AbortSignal.timeout(timeoutMs), headers });
+  const text = await response.text().catch(() => {
+    throw new CallError(noAnswerTo(name));
+  });
+  const answer = (WITH_PAYLOADS.includes(name) ? parseExactly(text) : JSON.parse(text)) as Versioned<Calls[Name]["answer"]>;
+
+  const version = response.headers.get("x-queue-version");
+  if (version) answer.recordVersion = version;
+  return answer;
 }
+
+const noAnswerTo = (name: CallName) =>
+  name.startsWith("GET") ? "The server doesn't answer." : "The server didn't answer. This may or may not have been applied.";
 
 /** Makes a call and returns its successful response unread, for streams and downloads. */
 export async function send<Name extends CallName>(
@@ -59,7 +72,7 @@ export async function send<Name extends CallName>(
   { signal, headers }: Options = {},
 ): Promise<Response> {
   const [method = "", path = ""] = name.split(" ");
-  const noAnswer = method === "GET" ? "The server doesn't answer." : "The server didn't answer. This may or may not have been applied.";
+  const noAnswer = noAnswerTo(name);
   const key = localStorage.getItem("key");
   const sentAt = Date.now();
   const response = await fetch(urlOf(path, parameters), {

@@ -12,6 +12,8 @@ export const CAN_MOVE_BACK: JobState[] = [...WAITING, "failed", "expired"];
 /** The tag that has the id of a child job's parent. */
 export const PARENT_TAG = "quorate.parent";
 
+export const canBeJobId = (text: string) => /^[\w.:-]{1,128}$/.test(text);
+
 /** A batch only waits for its children. No worker runs it. */
 export const isBatch = ({ work_type }: Job) => work_type === "quorate.batch";
 

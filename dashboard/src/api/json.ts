@@ -9,6 +9,9 @@ export class ExactNumber {
   }
 }
 
+/** Older browsers can't tell how a number was written. */
+export const keepsNumbers = () => "rawJSON" in JSON;
+
 export function parseExactly(text: string): unknown {
   return JSON.parse(text, (_, value: unknown, context?: { source?: string }) =>
     typeof value === "number" && context?.source && context.source !== String(value) ? new ExactNumber(context.source) : value,

@@ -2,7 +2,7 @@
 // after the queue's revision has changed. A hidden tab makes no calls.
 import { batch, signal, type Signal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
-import { call, type CallError, type CallName } from "./client";
+import { call, type CallError, type CallName, type Versioned } from "./client";
 import { refreshStatus, status, statusError } from "./status";
 import type { Calls } from "./types.gen";
 
@@ -71,7 +71,7 @@ export function useLive<Name extends Extract<CallName, `GET ${string}`>>(
       if (query.users === 0) query.last = undefined;
     };
   }, [query, isEnabled]);
-  return { data: isEnabled ? (query.data.value as Calls[Name]["answer"] | undefined) : undefined, error: query.error.value };
+  return { data: isEnabled ? (query.data.value as Versioned<Calls[Name]["answer"]> | undefined) : undefined, error: query.error.value };
 }
 
 const versionOf = ({ options }: Query) => options.changesWith ?? status.peek()?.rev;

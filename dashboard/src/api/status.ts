@@ -10,6 +10,10 @@ export const statusError = signal<CallError | undefined>();
 /** When the server last answered. */
 export const statusAt = signal(0);
 export const failedCount = computed(() => status.value?.work.by_status.failed ?? 0);
+/** The server's report that the cluster has no leader, so that no job can be added, claimed or changed. */
+export const outage = computed(() => status.value?.troubles?.find(({ code }) => code === "no_leader"));
+/** During an upgrade from 0.7, the server neither checks versions nor skips completed workflows. */
+export const isUpgrading = computed(() => (status.value?.log_version?.in_force ?? Infinity) < 10);
 const scopes = computed(() => status.value?.scopes?.join() ?? "");
 
 /** Tells whether the caller may make a call. It only decides which buttons show: the server checks every call. */
@@ -17,7 +21,7 @@ export const isAllowed = (name: CallName) => SCOPES[name].some((scope) => scopes
 
 export async function refreshStatus() {
   try {
-    const answer = await call("GET /status", { queues: 20 }, undefined, 5_000);
+    const answer = await call("GET /status", { queues: 20 }, undefined, { timeoutMs: 5_000 });
     batch(() => {
       status.value = answer;
       statusError.value = undefined;

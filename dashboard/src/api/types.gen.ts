@@ -121,6 +121,7 @@ export type BulkRequest = {
   ignore_dependencies?: boolean;
   limit?: number;
   request_id?: RequestId;
+  summary?: boolean;
   where: JobFilter;
 };
 
@@ -133,7 +134,15 @@ export type BulkResponse = {
   skipped?: number;
   status: BulkDone;
   stopped?: string;
+  summary?: BulkSummary;
   work_ids?: Array<JobId>;
+};
+
+export type BulkSummary = {
+  children: number;
+  counted_at_ms: number;
+  dependent_ids: Array<JobId>;
+  dependents: number;
 };
 
 export type CancelRequest = {
@@ -446,6 +455,7 @@ export type JobFilter = {
   state?: Array<JobState>;
   tags?: Record<string, string>;
   text?: string;
+  unchanged_since_ms?: number;
   work_ids?: Array<JobId>;
   work_type?: WorkType;
 };
@@ -1362,6 +1372,7 @@ export interface Calls {
       by?: UsageBy;
       step?: UsageStep;
       steps?: number;
+      until_ms?: number;
       name?: string;
       format?: UsageFormat;
       consistency?: Freshness;
@@ -1421,6 +1432,7 @@ export interface Calls {
       added_since_ms?: number;
       ended_since_ms?: number;
       ended_before_ms?: number;
+      unchanged_since_ms?: number;
       limit?: number;
       consistency?: Freshness;
       by?: CountBy;
@@ -1451,6 +1463,7 @@ export interface Calls {
       added_since_ms?: number;
       ended_since_ms?: number;
       ended_before_ms?: number;
+      unchanged_since_ms?: number;
       limit?: number;
       consistency?: Freshness;
     };
@@ -1483,6 +1496,7 @@ export interface Calls {
       added_since_ms?: number;
       ended_since_ms?: number;
       ended_before_ms?: number;
+      unchanged_since_ms?: number;
       limit?: number;
       after?: string;
       consistency?: Freshness;

@@ -3,6 +3,7 @@ import { makeLeader } from "../actions/member";
 import { send } from "../api/client";
 import { now } from "../api/clock";
 import { useLive } from "../api/live";
+import { outage } from "../api/status";
 import type { LeaderChange, NodeStatus, PeerMember } from "../api/types.gen";
 import { OpenWarning, TroubleItem } from "../parts/troubles";
 import { bytes, duration, elapsed, number, plural, time } from "../text/format";
@@ -131,6 +132,7 @@ function LeaderTracks({ changes, names }: { changes: LeaderChange[]; names: stri
   const start = changes.at(-1)?.at_ms;
   if (start === undefined) return null;
   const end = now();
+  const lastLeaderUntil = outage.value?.since_at_ms ?? end;
   const position = (at: number) => (100 * (at - start)) / Math.max(1, end - start);
   return (
     <div class="tracks" aria-hidden="true">
@@ -141,7 +143,10 @@ function LeaderTracks({ changes, names }: { changes: LeaderChange[]; names: stri
             {changes.map(
               ({ leader_id, at_ms, term }, index) =>
                 leader_id === name && (
-                  <i key={term} style={{ left: `${position(at_ms)}%`, right: `${100 - position(changes[index - 1]?.at_ms ?? end)}%` }} />
+                  <i
+                    key={term}
+                    style={{ left: `${position(at_ms)}%`, right: `${100 - position(changes[index - 1]?.at_ms ?? lastLeaderUntil)}%` }}
+                  />
                 ),
             )}
           </span>

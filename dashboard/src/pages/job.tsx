@@ -2,9 +2,11 @@
 import { groupAction } from "../actions/bulk";
 import { editJob, jobAction, moveJobBack, retryStoppedJob, runJobNow, sendMessage, startJobOver, wakeJob } from "../actions/job";
 import { CAN_MOVE_BACK, ENDED, fractionOf, HELD, isBatch, knownWorker, PARENT_TAG, WAITING } from "../api/jobs";
+import type { Versioned } from "../api/client";
 import { pretty } from "../api/json";
 import { STALE, useLive } from "../api/live";
-import type { Attempt, Job, WaitSummary } from "../api/types.gen";
+import { outage } from "../api/status";
+import type { Attempt, GetResponse, Job, WaitSummary } from "../api/types.gen";
 import { Children } from "../parts/children";
 import { groupQuery, useErrorGroups } from "../parts/error-groups";
 import { JobName } from "../parts/job-name";
@@ -49,7 +51,8 @@ export function JobPage({ name: id }: { name: string }) {
       </>
     );
   }
-  const { state, attempts, depends_min, dead_letter_of, saved } = job;
+  const { state, attempts, depends_min, saved } = job;
+  const isRemoved = Boolean(job.archived || job.tombstone);
   const wait = saved?.waits.find(({ name }) => name === saved.waiting_for);
   const stopped = ENDED.includes(state) ? undefined : saved?.stopped;
   const lastStep = saved?.steps.at(-1);
@@ -99,19 +102,16 @@ export function JobPage({ name: id }: { name: string }) {
           </>
         }
       >
-        {dead_letter_of && CAN_MOVE_BACK.includes(state) && !job.tombstone && <ActionButton action={moveJobBack(id, dead_letter_of)} />}
-        {ENDED.includes(state) && !job.tombstone && (isWorkerJob || state !== "completed") && (
-          <ActionButton action={jobAction("retry", job)} />
-        )}
-        {ENDED.includes(state) && state !== "completed" && saved && isWorkerJob && <ActionButton action={startJobOver(job)} />}
-        {wait && !wait.children && <ActionButton action={wait.sleep ? wakeJob(id, wait.name) : sendMessage(id, topicsOf(wait))} />}
-        {state === "scheduled" && !wait && isWorkerJob && <ActionButton action={stopped ? retryStoppedJob(id) : runJobNow(id)} />}
-        {(isWaiting || state === "failed") && isWorkerJob && <ActionButton action={editJob(job)} />}
-        {!ENDED.includes(state) && <ActionButton action={jobAction("cancel", job)} />}
-        {state === "failed" && <ActionButton action={jobAction("discard", job)} />}
+        {!isRemoved && <JobButtons job={job} wait={wait} />}
       </Header>
+      {isRemoved && (
+        <p class="callout">
+          <b>This job is no longer in its queue.</b> It was discarded, or its retention has ended.{" "}
+          {job.archived ? "This is the server's archived copy, which can't be changed or retried." : "Only its outcome is still known."}
+        </p>
+      )}
       {stopped && <Stopped stopped={stopped} />}
-      {!!reasons?.length && (
+      {!!reasons?.length && !outage.value && (
         <p class="callout">
           <Reasons reasons={reasons} />
         </p>
@@ -121,7 +121,7 @@ export function JobPage({ name: id }: { name: string }) {
         <p class="remark">Saved steps are deleted when a job completes, so only its result and output show which path it took.</p>
       )}
       {problem && <ErrorText error={problem} />}
-      {state === "failed" && job.error_group && <SameError groupId={job.error_group} />}
+      {state === "failed" && !isRemoved && job.error_group && <SameError groupId={job.error_group} />}
       <div class="with-aside">
         <div>
           <Children job={job} />
@@ -154,6 +154,24 @@ export function JobPage({ name: id }: { name: string }) {
           </Panel>
         </div>
       </div>
+    </>
+  );
+}
+
+function JobButtons({ job, wait }: { job: Versioned<GetResponse>; wait: WaitSummary | undefined }) {
+  const { work_id, state, dead_letter_of, saved } = job;
+  const hasEnded = ENDED.includes(state);
+  const isWorkerJob = !isBatch(job);
+  return (
+    <>
+      {dead_letter_of && CAN_MOVE_BACK.includes(state) && <ActionButton action={moveJobBack(job, dead_letter_of)} />}
+      {hasEnded && (isWorkerJob || state !== "completed") && <ActionButton action={jobAction("retry", job)} />}
+      {hasEnded && state !== "completed" && saved && isWorkerJob && <ActionButton action={startJobOver(job)} />}
+      {wait && !wait.children && <ActionButton action={wait.sleep ? wakeJob(work_id, wait.name) : sendMessage(work_id, topicsOf(wait))} />}
+      {state === "scheduled" && !wait && isWorkerJob && <ActionButton action={saved?.stopped ? retryStoppedJob(job) : runJobNow(job)} />}
+      {(WAITING.includes(state) || state === "failed") && isWorkerJob && <ActionButton action={editJob(job)} />}
+      {!hasEnded && <ActionButton action={jobAction("cancel", job)} />}
+      {state === "failed" && <ActionButton action={jobAction("discard", job)} />}
     </>
   );
 }

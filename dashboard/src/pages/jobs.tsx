@@ -108,7 +108,7 @@ export function JobsPage() {
           })}
         </nav>
         <ErrorBox error={problem ? new Error(`${problem} Remove it to see jobs.`) : error} />
-        {data && !jobs.length && !data.next && <NoJobs query={query} />}
+        {data && !jobs.length && !data.next && (after ? <Empty title="No more jobs on this page." /> : <NoJobs query={query} />)}
         {jobs.length > 0 &&
           isAllowed("POST /work/bulk") &&
           (typed.value.trim() ? (
@@ -125,7 +125,7 @@ export function JobsPage() {
             <BulkBar
               title={total === undefined ? "All matching" : `${number(total)} matching`}
               states={states}
-              target={matching(query, total)}
+              target={matching(query)}
               shown={jobs}
             />
           ))}

@@ -47,7 +47,7 @@ export function Overview({ status }: { status: NodeStatus }) {
       <Totals counts={work.by_status} />
       <Throughput history={history} markers={markers} />
       <div class="troubles">
-        <ErrorGroups limit={5} firstQueue={worst?.subject} />
+        <ErrorGroups limit={5} troubledQueue={worst?.subject} />
         {others
           .filter((trouble) => !isAboutFailedJobs(trouble))
           .map((trouble) => (

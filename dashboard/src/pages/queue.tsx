@@ -1,10 +1,12 @@
 // One queue: why it waits, what fails, who works on it, and its limits.
 import { matching, moveJobsBack } from "../actions/bulk";
 import { addJob } from "../actions/job";
+import { toggleWorker } from "../actions/member";
 import { describeLimit, editLimits, LIMIT_NAMES, LIMITS, purgeQueue, toggleQueue } from "../actions/queue";
 import { CAN_MOVE_BACK, sumOf } from "../api/jobs";
 import { STALE, useLive } from "../api/live";
-import type { Job, Queue } from "../api/types.gen";
+import { outage } from "../api/status";
+import type { Job, Queue, Worker } from "../api/types.gen";
 import { ErrorGroups } from "../parts/error-groups";
 import { LimitedShares } from "../parts/limited-shares";
 import { NoWorkers } from "../parts/no-workers";
@@ -30,7 +32,7 @@ export function QueuePage({ name }: { name: string }) {
         <ErrorBox error={error} />
       </>
     );
-  const isWaiting = why?.reasons.some(({ code }) => !["empty", "leased", "next"].includes(code));
+  const isWaiting = !outage.value && why?.reasons.some(({ code }) => !["empty", "leased", "next"].includes(code));
   return (
     <>
       <Header
@@ -95,7 +97,7 @@ function MoveBackButton({ queue: { queue, by_status } }: { queue: Queue }) {
   const count = sumOf(by_status, CAN_MOVE_BACK);
   const { data } = useLive("GET /queues", { limit: 1_000, ...STALE }, { everyMs: 60_000, isEnabled: count > 0 });
   if (!data?.queues.some(({ dead_letters_to }) => dead_letters_to === queue)) return null;
-  return <ActionButton action={moveJobsBack(matching(new URLSearchParams({ queue, state: CAN_MOVE_BACK.join() }), count))} />;
+  return <ActionButton action={moveJobsBack(matching(new URLSearchParams({ queue, state: CAN_MOVE_BACK.join() })))} />;
 }
 
 /** The workers that wait for the queue's jobs or hold some. */
@@ -104,13 +106,30 @@ function QueueWorkers({ name, running }: { name: string; running: Job[] }) {
   if (!data) return null;
   const busy = new Set(running.map(({ node_id }) => node_id));
   const workers = data.workers.filter(({ node_id, queues, waiting }) => busy.has(node_id) || (queues ? queues.includes(name) : waiting));
-  if (!workers.length) return <NoWorkers title="No worker is asking for jobs of this queue." queue={name} />;
+  if (workers.length) return <WorkerList workers={workers} busy={busy} />;
+
+  // A drained worker doesn't ask for jobs, so its queues are unknown.
+  const drained = data.workers.filter(({ draining, stopped, down, queues }) => draining && !stopped && !down && !queues);
+  if (!drained.length) return <NoWorkers title="No worker is asking for jobs of this queue." queue={name} />;
+  return (
+    <>
+      <p class="soft">No worker is asking for jobs of this queue. These workers are drained, and ask for none:</p>
+      <WorkerList workers={drained} busy={busy} />
+    </>
+  );
+}
+
+function WorkerList({ workers, busy }: { workers: Worker[]; busy: Set<string | undefined> }) {
   return (
     <ul class="list pairs">
       {workers.slice(0, 20).map(({ node_id, draining, down }) => (
         <li key={node_id}>
           <a href={href("workers", node_id)}>{node_id}</a>
-          <span class="soft">{down ? "down" : draining ? "draining" : busy.has(node_id) ? "working" : "waiting"}</span>
+          {draining && !down ? (
+            <ActionButton action={toggleWorker(node_id, { draining })} />
+          ) : (
+            <span class="soft">{down ? "down" : busy.has(node_id) ? "working" : "waiting"}</span>
+          )}
         </li>
       ))}
     </ul>

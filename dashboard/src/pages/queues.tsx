@@ -1,4 +1,5 @@
 // All queues.
+import { useMemo } from "preact/hooks";
 import { addJob } from "../actions/job";
 import { describeLimit } from "../actions/queue";
 import { STALE, useLive } from "../api/live";
@@ -33,12 +34,19 @@ function limitsOf(queue: Queue): string {
     .join(". ");
 }
 
+/** Each queue keeps its place while the page is open, and new ones come last, so that no button moves under the pointer. */
+function useStableOrder(queues: Queue[]): Queue[] {
+  const places = useMemo(() => new Map<string, number>(), []);
+  for (const { queue } of byAttention(queues)) if (!places.has(queue)) places.set(queue, places.size);
+  return queues.toSorted((one, other) => (places.get(one.queue) ?? 0) - (places.get(other.queue) ?? 0));
+}
+
 export function QueuesPage() {
   const { data, error } = useLive("GET /queues", { limit: 1_000, ...STALE }, { everyMs: 4_000, changesWith: "time" });
   const search = route.value.query.get("name") ?? "";
   const all = data?.queues ?? [];
-  const found = all.filter(({ queue }) => queue.toLowerCase().includes(search.trim().toLowerCase()));
-  const rows = byAttention(found.map((queue) => ({ ...queue, limits: limitsOf(queue) }))).slice(0, ROWS_MAX);
+  const found = useStableOrder(all).filter(({ queue }) => queue.toLowerCase().includes(search.trim().toLowerCase()));
+  const rows = found.slice(0, ROWS_MAX).map((queue) => ({ ...queue, limits: limitsOf(queue) }));
   const history = useHistory(rows.map(({ queue }) => queue));
   return (
     <>

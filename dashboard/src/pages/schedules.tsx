@@ -5,7 +5,7 @@ import { STALE, useLive } from "../api/live";
 import type { Schedule } from "../api/types.gen";
 import { href } from "../router";
 import { describeCron } from "../text/cron";
-import { exactDuration, number } from "../text/format";
+import { exactDuration, number, timeInZone } from "../text/format";
 import { ActionButton } from "../ui/action-button";
 import { Empty, ErrorBox, Fact, Header, Panel } from "../ui/layout";
 import { StateLabel } from "../ui/state";
@@ -132,6 +132,12 @@ function NextDay({ times }: { times: number[] }) {
   );
 }
 
+/** A run's time in the schedule's zone, unless the browser's zone has the same. */
+function OwnTime({ at, precision, zone }: { at: number; precision: "minutes" | "seconds"; zone: string }) {
+  const text = timeInZone(at, precision, zone);
+  return text && text !== timeInZone(at, precision) ? <p class="remark">{text}</p> : null;
+}
+
 export function SchedulePage({ name }: { name: string }) {
   const { data, error } = useLive("GET /schedules/{name}", { name, times: 8, ...STALE }, POLLING);
   const jobs = useLive(
@@ -146,8 +152,9 @@ export function SchedulePage({ name }: { name: string }) {
         <ErrorBox error={error} />
       </>
     );
-  const { schedule } = data;
-  const { paused, cron, times_ms } = schedule;
+  const schedule = { ...data.schedule, recordVersion: data.recordVersion };
+  const { paused, cron, time_zone = "UTC", times_ms } = schedule;
+  const precision = times_ms.some((at) => at % 60_000) ? "seconds" : "minutes";
   return (
     <>
       <Header
@@ -162,7 +169,7 @@ export function SchedulePage({ name }: { name: string }) {
         <ActionButton action={runSchedule(name)} />
         <ActionButton action={toggleSchedule(name, schedule)} />
         <ActionButton action={editSchedule(schedule)} />
-        <ActionButton action={deleteSchedule(name)} />
+        <ActionButton action={deleteSchedule(schedule)} />
       </Header>
       <dl class="facts columns">
         <Fact name="Cron">{cron && <code>{cron}</code>}</Fact>
@@ -179,7 +186,10 @@ export function SchedulePage({ name }: { name: string }) {
             <ol class="list pairs">
               {times_ms.map((at) => (
                 <li key={at}>
-                  <Time at={at} as={times_ms.some((other) => other % 60_000) ? "seconds" : "minutes"} />
+                  <span>
+                    {timeInZone(at, precision)}
+                    {cron && <OwnTime at={at} precision={precision} zone={time_zone} />}
+                  </span>
                   <span class="soft">
                     <Time at={at} />
                   </span>

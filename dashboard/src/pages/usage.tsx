@@ -1,5 +1,6 @@
 // Jobs, failures and run time by queue, type or share.
 import { send } from "../api/client";
+import { now } from "../api/clock";
 import { STALE, useLive } from "../api/live";
 import type { UsageResponse } from "../api/types.gen";
 import { chosen, href, route, setParameter, withParameter } from "../router";
@@ -10,11 +11,30 @@ import { Bar, Empty, ErrorBox, Header, Panel, Switch, UnknownChoice } from "../u
 
 const GROUPINGS = { queue: { label: "Queue" }, type: { label: "Type" }, share: { label: "Share" } };
 const SPANS = {
-  "48h": { label: "48 hours", step: "hour", steps: 48 },
-  "30d": { label: "30 days", step: "day", steps: 30 },
-  "90d": { label: "90 days", step: "day", steps: 90 },
-  "400d": { label: "400 days", step: "day", steps: 400 },
-} as const;
+  "48h": { label: "48 hours" },
+  "30d": { label: "30 days" },
+  "90d": { label: "90 days" },
+  "400d": { label: "400 days" },
+  month: { label: "This month" },
+  "last-month": { label: "Last month" },
+};
+
+/** The periods of a span, as parameters of `GET /usage`. Days and months are those of UTC. */
+function periodsOf(span: keyof typeof SPANS): { step: "hour" | "day"; steps: number; until_ms?: number } {
+  const today = new Date(now());
+  if (span === "48h") return { step: "hour", steps: 48 };
+  if (span === "month") return { step: "day", steps: today.getUTCDate() };
+  if (span !== "last-month") return { step: "day", steps: parseInt(span) };
+
+  const lastDay = new Date(Date.UTC(today.getUTCFullYear(), today.getUTCMonth(), 0));
+  return { step: "day", steps: lastDay.getUTCDate(), until_ms: lastDay.getTime() };
+}
+
+/** `usage-by-share-2026-12-01-to-2026-12-31.csv` */
+function fileNameOf({ by, from_ms, step_ms, periods }: UsageResponse): string {
+  const [first, last] = [from_ms, from_ms + periods.length * step_ms - 1].map((at) => new Date(at).toJSON().slice(0, 10));
+  return `usage-by-${by}-${first}-to-${last}.csv`;
+}
 
 /** Long run times stay in hours, the unit of a bill. */
 const runTime = (ms: number) => (ms < 3_600_000 ? duration(ms) : `${number(Math.round(ms / 360_000) / 10)} h`);
@@ -23,8 +43,8 @@ export function UsagePage() {
   const by = chosen("by", GROUPINGS) ?? "queue";
   const span = chosen("span", SPANS) ?? "48h";
   const name = route.value.query.get("name") ?? undefined;
-  const parameters = { by, step: SPANS[span].step, steps: SPANS[span].steps, name };
-  const { data, error } = useLive("GET /usage", { ...parameters, ...STALE }, { everyMs: 10_000 });
+  const parameters = { by, ...periodsOf(span) };
+  const { data, error } = useLive("GET /usage", { ...parameters, name, ...STALE }, { everyMs: 10_000 });
   const groupBy = (next: string) => {
     setParameter("name");
     setParameter("by", next);
@@ -37,7 +57,8 @@ export function UsagePage() {
         <button
           type="button"
           class="button"
-          onClick={() => download(`usage-by-${by}.csv`, send("GET /usage", { ...parameters, format: "csv" }))}
+          disabled={!data}
+          onClick={() => data && download(fileNameOf(data), send("GET /usage", { ...parameters, format: "csv" }))}
         >
           Download CSV
         </button>

@@ -5,7 +5,7 @@ import { failedCount } from "../api/status";
 import type { ErrorGroup } from "../api/types.gen";
 import { href } from "../router";
 import { taskOf } from "../text/call";
-import { firstLine, number } from "../text/format";
+import { firstLine, number, shorten } from "../text/format";
 import { ActionButton } from "../ui/action-button";
 import { ErrorBox } from "../ui/layout";
 import { Time } from "../ui/text";
@@ -27,11 +27,21 @@ export function useErrorGroups(conditions: Conditions) {
 export const groupQuery = ({ id }: ErrorGroup, conditions: Conditions = {}) =>
   new URLSearchParams({ state: "failed", ...conditions, error_group: id });
 
-/** Shows the largest groups. Those with jobs of `firstQueue` come first, whatever their size. */
-export function ErrorGroups({ conditions = {}, limit, firstQueue = "" }: { conditions?: Conditions; limit: number; firstQueue?: string }) {
+/** The largest groups. The page's headline may be about `troubledQueue`, so its largest group is always among them. */
+function largest(groups: ErrorGroup[], limit: number, troubledQueue: string): ErrorGroup[] {
+  const troubled = groups.findIndex(({ queues = {} }) => Object.hasOwn(queues, troubledQueue));
+  return troubled < limit ? groups.slice(0, limit) : groups.filter((_, index) => index < limit - 1 || index === troubled);
+}
+
+interface Props {
+  conditions?: Conditions;
+  limit: number;
+  troubledQueue?: string;
+}
+
+export function ErrorGroups({ conditions = {}, limit, troubledQueue = "" }: Props) {
   const { groups, error } = useErrorGroups(conditions);
-  const rank = ({ queues = {} }: ErrorGroup) => (Object.hasOwn(queues, firstQueue) ? 0 : 1);
-  const shown = groups.toSorted((one, other) => rank(one) - rank(other)).slice(0, limit);
+  const shown = largest(groups, limit, troubledQueue);
   if (!groups.length) return <ErrorBox error={error} />;
   return (
     <div>
@@ -49,9 +59,14 @@ export function ErrorGroups({ conditions = {}, limit, firstQueue = "" }: { condi
   );
 }
 
+/** A frame ends with its file and function, which a long path would push out of sight. */
+const withoutFolders = (line: string) => (/^(File|at) /.test(line) ? line.replace(/(\/[^\s/]+){2,}(?=\/)/, "…") : line);
+
 function Group({ group, conditions }: { group: ErrorGroup; conditions: Conditions }) {
   const { count, error, label = error, work_id, first_at_ms, last_at_ms } = group;
   const query = groupQuery(group, conditions);
+  // Groups with the same first line differ in their cause or their innermost frame.
+  const details = label.split("\n").slice(1).map(withoutFolders).join(" · ");
   const queues = conditions.queue ? [] : Object.keys(group.queues ?? {});
   const tasks = Object.entries(group.work_types ?? {})
     .sort(([, one], [, other]) => other - one)
@@ -71,6 +86,7 @@ function Group({ group, conditions }: { group: ErrorGroup; conditions: Condition
           )}
           {firstLine(label) || "No error message"}
         </a>
+        {details && <p class="remark">{shorten(details, 160)}</p>}
         <p class="soft">
           {queues.slice(0, 3).map((queue) => (
             <span key={queue}>

@@ -2,8 +2,10 @@
 import { useSignal, type Signal } from "@preact/signals";
 import { useRef } from "preact/hooks";
 import { notify } from "../actions/action";
+import { call } from "../api/client";
 import { now } from "../api/clock";
-import { splitPair } from "../api/jobs";
+import { canBeJobId, splitPair } from "../api/jobs";
+import { STALE } from "../api/live";
 import { status } from "../api/status";
 import { href, navigate } from "../router";
 import { conditionOf, CONDITIONS, isTime, looksLikeCondition, parseConditions } from "../text/filter";
@@ -16,6 +18,12 @@ const AGES = ["15m", "1h", "1d"];
 function valuesOf(key: string): string[] {
   const work = status.value?.work;
   return key.endsWith("_ms") ? AGES : Object.keys((key === "queue" ? work?.queues : key === "work_type" ? work?.by_type : {}) ?? {});
+}
+
+async function isIdOfJob(text: string): Promise<boolean> {
+  if (!canBeJobId(text)) return false;
+  const job = await call("GET /work/get/{work_id}", { work_id: text, ...STALE }, undefined, { timeoutMs: 2_000 }).catch(() => undefined);
+  return job !== undefined;
 }
 
 interface Props {
@@ -90,18 +98,27 @@ export function FilterBar({ query, text, groupLabel }: Props) {
     }));
     // The first suggestion is the default. Only failed jobs are usually looked for by their error.
     if (/[@=]|": ?/.test(search) || !query.getAll("state").includes("failed")) searches.reverse();
-    return [...words, ...searches, { title: search, help: "open the job with this id", run: () => navigate(href("jobs", search)) }];
+    const byId = { title: search, help: "open the job with this id", run: () => navigate(href("jobs", search)) };
+    return [...words, ...searches, ...(canBeJobId(search) ? [byId] : [])];
   }
 
   const suggestions = suggest();
   const isExpanded = isOpen.value && suggestions.length > 0;
 
+  /** Enter without a chosen suggestion. The id of an existing job opens that job. */
+  async function submit(typed: string) {
+    const isCondition = conditionOf(typed) !== undefined;
+    if (!isCondition && (await isIdOfJob(typed))) navigate(href("jobs", typed));
+    else if (looksLikeCondition(typed)) addTyped(typed);
+    else suggestions[0]?.run();
+  }
+
   function onKeyDown(event: KeyboardEvent) {
     const lastChip = chips.at(-1);
     if (event.key === "ArrowDown") active.value = Math.min(suggestions.length - 1, active.value + 1);
     else if (event.key === "ArrowUp") active.value = Math.max(-1, active.value - 1);
-    else if (event.key === "Enter" && active.value < 0 && looksLikeCondition(text.value)) addTyped(text.value);
-    else if (event.key === "Enter") suggestions[Math.max(0, active.value)]?.run();
+    else if (event.key === "Enter" && active.value < 0) void submit(text.value.trim());
+    else if (event.key === "Enter") suggestions[active.value]?.run();
     else if (event.key === "Backspace" && !text.value && lastChip && !event.repeat) remove(lastChip);
     else if (event.key === "Escape") input.current?.blur();
     else return;

@@ -1,8 +1,10 @@
 // How to start a worker, for each kind of application.
+import { outage } from "../api/status";
 import { command } from "../text/command";
 import { Empty, Fact } from "../ui/layout";
 
 export function NoWorkers({ title, queue = "QUEUE" }: { title: string; queue?: string }) {
+  if (outage.value) return <Empty title="Workers get no jobs until the cluster has a leader." />;
   const ways = {
     Python: "quorate worker MODULE:app",
     Django: "python manage.py quorate_worker",

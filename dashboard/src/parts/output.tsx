@@ -23,7 +23,7 @@ interface OutputProps {
 export function Output({ id, version, fallback }: OutputProps) {
   const chosen = useSignal<number>();
   const isAtEnd = useRef(true);
-  const { page, token, error } = useOutput(id, version, chosen.value, isAtEnd);
+  const { page, token, error, isBehind } = useOutput(id, version, chosen.value, isAtEnd);
   const attempts = page?.attempts.filter((attempt) => attempt.bytes > 0 || attempt.live) ?? [];
   const attempt = attempts.find((it) => it.token === token);
   // After a sleep, a release or a manual retry, the number of an attempt repeats.
@@ -82,6 +82,7 @@ export function Output({ id, version, fallback }: OutputProps) {
       <pre ref={element} class="log" tabIndex={0} onScroll={onScroll}>
         {parts.map(({ text, isGap }) => (isGap ? <mark>{text}</mark> : text))}
       </pre>
+      {isBehind && <p class="soft">There is newer output. Scroll to the end to load it.</p>}
       {hasOutput && page.unreachable.length > 0 && (
         <p class="soft">No response from {page.unreachable.join(", ")}. Output that no other server has is missing.</p>
       )}
@@ -89,9 +90,9 @@ export function Output({ id, version, fallback }: OutputProps) {
   );
 }
 
-/** Keeps the end of the chosen attempt's output current, or that of the latest. It stands still while the user has scrolled up. */
+/** Keeps the end of the chosen attempt's output current, or that of the latest. While the user has scrolled up, no shown line leaves. */
 function useOutput(work_id: string, version: string, chosen: number | undefined, isAtEnd: { current: boolean }) {
-  const shown = useSignal<{ page?: LogPage; token?: number; error?: Error }>({});
+  const shown = useSignal<{ page?: LogPage; token?: number; error?: Error; isBehind?: boolean }>({});
   useEffect(() => {
     let [isMounted, known, timer]: [boolean, string, number?] = [true, ""];
     const load = async () => {
@@ -99,6 +100,12 @@ function useOutput(work_id: string, version: string, chosen: number | undefined,
       const attempt = listing.attempts.findLast((it) => (chosen === undefined ? it.bytes > 0 || it.live : it.token === chosen));
       const state = JSON.stringify([listing.attempts, listing.unreachable]);
       let { page } = shown.peek();
+      const dropsLines = attempt?.token !== shown.peek().token || (attempt?.bytes ?? 0) > SHOWN_BYTES;
+      if (page && state !== known && dropsLines && !isAtEnd.current) {
+        if (isMounted) shown.value = { ...shown.peek(), isBehind: JSON.stringify([page.attempts, page.unreachable]) !== state };
+        return true;
+      }
+
       if (state !== known)
         page = attempt ? await call("GET /work/logs/{work_id}", { work_id, token: attempt.token, tail_bytes: SHOWN_BYTES }) : listing;
       known = state;
@@ -108,7 +115,7 @@ function useOutput(work_id: string, version: string, chosen: number | undefined,
     const poll = async () => {
       let goesOn = true;
       try {
-        if (!document.hidden && isAtEnd.current) goesOn = await load();
+        if (!document.hidden) goesOn = await load();
       } catch (error) {
         // A cluster with an older log version stores no output.
         goesOn = !(error instanceof CallError && ["wrong_state", "not_found"].includes(error.code ?? ""));

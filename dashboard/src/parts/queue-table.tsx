@@ -2,7 +2,7 @@
 import { toggleQueue } from "../actions/queue";
 import { HELD, sumOf, type Counts } from "../api/jobs";
 import { STALE, useLive } from "../api/live";
-import { status } from "../api/status";
+import { outage, status } from "../api/status";
 import type { JobState } from "../api/types.gen";
 import { href } from "../router";
 import { duration, number } from "../text/format";
@@ -71,7 +71,7 @@ export function QueueTable({ rows, history, hasButtons }: { rows: QueueRow[]; hi
                     <span class="warn">{unattended.headline}</span>
                   </p>
                 )}
-                {isSlow(row) && index < REASONS_MAX && <WaitReason name={row.queue} />}
+                {isSlow(row) && index < REASONS_MAX && !outage.value && <WaitReason name={row.queue} />}
               </th>
               <td class="wide">{series && <Sparkline series={series} />}</td>
               <td class="n">

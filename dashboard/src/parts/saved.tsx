@@ -36,7 +36,8 @@ export function SavedValue({ id, name }: { id: string; name: string }) {
   return data ? <Value value={Object.values(data.steps)[0]} /> : <ErrorBox error={error} />;
 }
 
-export function Saved({ job: { work_id, state, attempts }, saved }: { job: Job; saved: SavedSummary }) {
+export function Saved({ job, saved }: { job: Job; saved: SavedSummary }) {
+  const { work_id, state, attempts } = job;
   const { waits, checkpoint, checkpoint_at_ms, waiting_for, failed_steps = [], unread_messages = [], dropped_messages, restarts } = saved;
   return (
     <>
@@ -58,7 +59,7 @@ export function Saved({ job: { work_id, state, attempts }, saved }: { job: Job; 
             <p class="soft">{outlookOf(step, state)}</p>
             {ENDED.includes(state) && (
               <p>
-                <ActionButton action={retryOnly(work_id, step.name, "step")} />
+                <ActionButton action={retryOnly(job, step.name, "step")} />
               </p>
             )}
           </>
@@ -94,7 +95,7 @@ export function Saved({ job: { work_id, state, attempts }, saved }: { job: Job; 
             children.failed + children.cancelled + children.expired > 0 &&
             ENDED.includes(state) && (
               <p>
-                <ActionButton action={retryOnly(work_id, name, "children")} />
+                <ActionButton action={retryOnly(job, name, "children")} />
               </p>
             )
           )

@@ -1,14 +1,16 @@
 // The troubles that the server reports, each with its remedy.
 import { toggleQueue } from "../actions/queue";
-import { status } from "../api/status";
+import { outage, status } from "../api/status";
 import type { Trouble } from "../api/types.gen";
 import { href } from "../router";
 import { ActionButton } from "../ui/action-button";
 import { Message, Time } from "../ui/text";
 
-/** The reports that no worker takes a queue's jobs, or has their task. */
-export const troublesOfWorkers = (queue: string) =>
-  status.value?.troubles?.filter(({ code, subject }) => code === "queue_unattended" && subject === queue) ?? [];
+/** The reports that no worker takes a queue's jobs, or has their task. Without a leader, no worker can. */
+export function troublesOfWorkers(queue: string): Trouble[] {
+  const troubles = outage.value ? [] : (status.value?.troubles ?? []);
+  return troubles.filter(({ code, subject }) => code === "queue_unattended" && subject === queue);
+}
 
 export function TroubleItem({ trouble }: { trouble: Trouble }) {
   return (

@@ -4,6 +4,7 @@ import { start, type Action, type Form } from "../actions/action";
 import { addJob } from "../actions/job";
 import { toggleQueue } from "../actions/queue";
 import { editSchedule } from "../actions/schedule";
+import { canBeJobId } from "../api/jobs";
 import { STALE, useLive } from "../api/live";
 import { isAllowed } from "../api/status";
 import { href, navigate, PAGES, type Page } from "../router";
@@ -56,7 +57,7 @@ function useEntries(): Entry[] {
 
 function jobSearches(text: string): Entry[] {
   return [
-    linkEntry("jobs", text, "job with this id"),
+    ...(canBeJobId(text) ? [linkEntry("jobs", text, "job with this id")] : []),
     linkEntry("jobs", `“${text}”`, "in payloads", href("jobs", "", { text })),
     linkEntry("jobs", `“${text}”`, "in errors", href("jobs", "", { error: text })),
   ];

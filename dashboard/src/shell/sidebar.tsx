@@ -1,6 +1,6 @@
 // The navigation, and the state of the connection.
 import { token } from "../api/client";
-import { failedCount, status, statusError } from "../api/status";
+import { failedCount, outage, status, statusError } from "../api/status";
 import { href, PAGES, route, type Page } from "../router";
 import { hasShortcuts, nextTheme, theme } from "../settings";
 import { capitalize } from "../text/format";
@@ -89,10 +89,10 @@ function IconButton({ icon, label, onClick }: { icon: IconName; label: string; o
 function Connection() {
   if (!status.value) return <p />;
   const isReadOnly = status.value.scopes?.every((scope) => scope === "read");
+  const problem = statusError.value ? "offline" : outage.value && "no leader";
   return (
     <p>
-      <i class={`dot ${statusError.value ? "bad" : "good"}`} /> {status.value.node_id},{" "}
-      {statusError.value ? "offline" : isReadOnly ? "read-only" : "live"}
+      <i class={`dot ${problem ? "bad" : "good"}`} /> {status.value.node_id}, {problem ?? (isReadOnly ? "read-only" : "live")}
     </p>
   );
 }

@@ -15,20 +15,22 @@ const NAMED: Record<string, string> = {
 
 const pad = (value: string | number) => String(value).padStart(2, "0");
 const isNumber = (field: string) => /^\d+$/.test(field);
+const every = (count: string, unit: string) => (Number(count) === 1 ? `every ${unit}` : `every ${count} ${unit}s`);
 const list = (texts: string[]) => (texts.length < 2 ? texts.join("") : `${texts.slice(0, -1).join(", ")} and ${texts.at(-1)}`);
 
 /** Returns the names that `mon-fri` or `1,3` stands for, or `undefined` for any other form. */
 function names(field: string, all: string[], first: number): string[] | undefined {
   const indexOf = (text: string) => {
     const named = all.findIndex((name) => name.slice(0, 3).toLowerCase() === text.toLowerCase());
-    return isNumber(text) ? (Number(text) - first) % all.length : named;
+    return isNumber(text) ? Number(text) - first : named;
   };
   const found = field.split(",").flatMap((part) => {
     const [from = "", to] = part.split("-");
     const [low, high] = [indexOf(from), indexOf(to ?? from)];
-    return low < 0 || high < low ? [undefined] : all.slice(low, high + 1);
+    // Sunday is both 0 and 7.
+    return low < 0 || high < low ? [undefined] : [...all, all[0]].slice(low, high + 1);
   });
-  return found.includes(undefined) ? undefined : (found as string[]);
+  return found.includes(undefined) ? undefined : [...new Set(found as string[])];
 }
 
 function ordinal(field: string) {
@@ -42,13 +44,13 @@ function timeOf(minute: string, hour: string): string | undefined {
   const [from, to] = hour.split("-");
   const span = hour === "*" ? "" : /^\d+-\d+$/.test(hour) ? ` from ${pad(from!)}:00 to ${pad(to!)}:59` : undefined;
   // `*/45` runs at :00 and :45, which isn't every 45 minutes.
-  if (step && 60 % Number(step) === 0 && span !== undefined) return `every ${step} minutes${span}`;
+  if (step && 60 % Number(step) === 0 && span !== undefined) return `${every(step, "minute")}${span}`;
   if (minute === "*" && span !== undefined) return `every minute${span}`;
   if (!minute.split(",").every(isNumber)) return undefined;
   if (span !== undefined)
     return minute === "0" ? `every hour${span}` : `every hour${span} at ${list(minute.split(",").map((each) => `:${pad(each)}`))}`;
-  const every = hour.match(/^\*\/(\d+)$/)?.[1];
-  if (every && 24 % Number(every) === 0 && isNumber(minute)) return `every ${every} hours at :${pad(minute)}`;
+  const hours = hour.match(/^\*\/(\d+)$/)?.[1];
+  if (hours && 24 % Number(hours) === 0 && isNumber(minute)) return `${every(hours, "hour")} at :${pad(minute)}`;
   if (!hour.split(",").every(isNumber)) return undefined;
   return `at ${list(hour.split(",").flatMap((atHour) => minute.split(",").map((atMinute) => `${pad(atHour)}:${pad(atMinute)}`)))}`;
 }
@@ -65,7 +67,7 @@ function dayOf(day: string, month: string, weekday: string): string | undefined 
       ? `every year on ${months[0]} ${day}`
       : `on the ${days} of ${months ? list(months) : "each month"}`;
   }
-  if (!weekdays) return `every day${of}`;
+  if (!weekdays || weekdays.length === DAYS.length) return `every day${of}`;
   if (weekdays.join() === DAYS.slice(1, 6).join()) return `on weekdays${of}`;
   return `on ${list(weekdays.map((name) => `${name}s`))}${of}`;
 }

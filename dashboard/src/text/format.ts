@@ -73,6 +73,17 @@ export function time(at: number, precision?: "minutes" | "seconds"): string {
   return `${isToday ? "" : `${day(at)}, `}${timeOfDay(at, precision)}`;
 }
 
+/** `Mon 25 Dec, 02:41 CET`, in the browser's zone or the given one. Empty if the browser doesn't know that zone. */
+export function timeInZone(at: number, precision: keyof typeof CLOCKS, timeZone?: string): string {
+  const year = new Date(at).getFullYear() === new Date().getFullYear() ? undefined : "numeric";
+  const second = precision === "seconds" ? "2-digit" : undefined;
+  try {
+    return new Date(at).toLocaleString("en-GB", { ...CLOCK, weekday: "short", day: "numeric", month: "short", year, second, timeZone });
+  } catch {
+    return "";
+  }
+}
+
 export const fullTime = (at: number) => new Date(at).toLocaleString("sv", { timeZoneName: "short" });
 
 export function bytes(size: number): string {

@@ -1,9 +1,9 @@
 import { useSignal } from "@preact/signals";
-import { start, type Action, type Form } from "../actions/action";
+import { start, type AnyAction } from "../actions/action";
 import { isAllowed } from "../api/status";
 
 /** The button of an action, if the user may run it. Its tooltip is the command that does the same. */
-export function ActionButton({ action, label = action.label }: { action: Action | Form; label?: string }) {
+export function ActionButton({ action, label = action.label }: { action: AnyAction; label?: string }) {
   const isBusy = useSignal(false);
   if (!isAllowed(action.requires)) return null;
   const press = async () => {

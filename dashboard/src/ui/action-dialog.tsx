@@ -4,6 +4,7 @@ import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { notify, opened, OverridableError, start, type Action, type Confirmation, type Field, type Form } from "../actions/action";
 import { runTrial, type Trial } from "../actions/trial";
+import { CallError } from "../api/client";
 import { refreshAll, STALE, useLive } from "../api/live";
 import { number } from "../text/format";
 import { ErrorBox } from "./layout";
@@ -80,24 +81,28 @@ function ConfirmDialog({ action, confirm }: { action: Action; confirm: Confirmat
   const { title, text, error, refusal, names, consent, button, trial } = confirm;
   const hasConsent = useSignal(!consent);
   const outcome = useSignal<Trial | undefined>(undefined);
+  const isOneTried = useSignal(false);
   const { signal } = useAbort();
   const tryOne = (workId: string) =>
-    runTrial(workId, (next) => (outcome.value = next), signal).catch(
-      ({ message }: Error) => (outcome.value = { state: "failed", text: `couldn't be checked: ${message}` }),
-    );
+    runTrial(
+      workId,
+      (next) => (outcome.value = next),
+      () => (isOneTried.value = true),
+      signal,
+    ).catch(({ message }: Error) => (outcome.value = { state: "failed", text: `couldn't be checked: ${message}` }));
   const trialButton = trial && !outcome.value && (
     <button type="button" class="button left" onClick={() => tryOne(trial.workId)}>
       Try one first
     </button>
   );
-  const isTrialGone = trial && outcome.value && outcome.value.state !== "failed";
+  const { button: label, run } = trial && isOneTried.value ? trial : { button, run: action.run };
   return (
     <Frame
       title={title}
-      button={isTrialGone ? trial.button : button}
+      button={label}
       tone={action.tone}
       command={action.command}
-      run={action.run}
+      run={run}
       extraButton={trialButton}
       isDisabled={!hasConsent.value}
     >
@@ -147,8 +152,16 @@ function FormDialog({ form }: { form: Form }) {
   } catch {
     // The error shows when the user submits the form, not while they type.
   }
+  const run: Action["run"] = async (progress) => {
+    try {
+      return await toAction().run(progress);
+    } catch (error) {
+      if (error instanceof CallError) error.message = withLabels(error.message, form);
+      throw error;
+    }
+  };
   return (
-    <Frame title={form.title} button={form.button} command={command} run={(progress) => toAction().run(progress)}>
+    <Frame title={form.title} button={form.button} command={command} run={run}>
       <div class="form-fields">
         {fields.map(([name, field]) => (
           <div key={name} class={field.kind}>
@@ -164,6 +177,14 @@ function FormDialog({ form }: { form: Form }) {
       </div>
     </Frame>
   );
+}
+
+/** Replaces the API's names in a server's message, such as `job.work_type`, with the labels of the form's fields. */
+function withLabels(message: string, { fields }: Form): string {
+  return message.replace(/`(?:\w+\.)?(\w+)`/g, (quoted, apiName: string) => {
+    const found = Object.entries(fields).find(([name, { apiNames = [] }]) => [name, ...apiNames].includes(apiName));
+    return found ? `“${found[1].label}”` : quoted;
+  });
 }
 
 function Input({ id, field, value, onInput }: { id: string; field: Field; value: string; onInput: (value: string) => void }) {

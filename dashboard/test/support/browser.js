@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { existsSync } from "node:fs";
 import { delimiter, join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 import { chromium } from "playwright-core";
 import { CLEAN_ENV, QUEUE_BIN } from "./cluster.js";
 
@@ -34,7 +35,7 @@ export async function launchChromium(token) {
 }
 
 /** Opens a page until the end of the test. An exception in the page, an `alert` or a violation of its policy fails the test. */
-export async function openPage(test, browser, url, options = {}) {
+export async function openPage(test, browser, url, { sendsBadInput, ...options } = {}) {
   const page = await browser.newPage({ viewport: { width: 1280, height: 900 }, ignoreHTTPSErrors: true, ...options });
   if (browser.token) await page.addInitScript((token) => sessionStorage.setItem("token /", token), browser.token);
   const problems = [];
@@ -45,8 +46,9 @@ export async function openPage(test, browser, url, options = {}) {
     dialog.dismiss().catch(() => {});
   });
   page.on("console", (message) => {
-    // Some tests provoke failed calls. Only a malformed one is always a bug.
-    const isFailedCall = /^Failed to load resource(?!.*status of 400)/.test(message.text());
+    // Some tests provoke failed calls. A malformed one is a bug, unless the test has typed it.
+    const isMalformed = message.text().includes("status of 400") && !sendsBadInput;
+    const isFailedCall = message.text().startsWith("Failed to load resource") && !isMalformed;
     if (message.type() === "error" && !isFailedCall) problems.push(`${message.text()} ${message.location().url}`);
   });
   test.after(async () => {
@@ -58,7 +60,52 @@ export async function openPage(test, browser, url, options = {}) {
 }
 
 export const button = (scope, name) => scope.getByRole("button", { name, exact: typeof name === "string" });
-export const press = (scope, name) => button(scope, name).click();
+
+/** The page drops a click at the place of the last one for this long. */
+const DOUBLE_CLICK_MS = 520;
+let lastPress = { at: 0, x: 0, y: 0 };
+
+/** Returns the centre of a button, once a click there no longer counts as the second of a double click. */
+async function aimAt(target) {
+  await target.scrollIntoViewIfNeeded().catch(() => {});
+  const { x, y, width, height } = (await target.boundingBox()) ?? lastPress;
+  const centre = { x: x + width / 2, y: y + height / 2 };
+  if (Math.hypot(centre.x - lastPress.x, centre.y - lastPress.y) < 40)
+    await sleep(Math.max(0, lastPress.at + DOUBLE_CLICK_MS - Date.now()));
+  return centre;
+}
+
+export async function press(scope, name) {
+  const centre = await aimAt(button(scope, name));
+  await button(scope, name).click();
+  lastPress = { ...centre, at: Date.now() };
+}
+
+/** Clicks twice at one place, 200 ms apart, whatever is there by then. */
+export async function doubleClick(scope, name) {
+  const target = button(scope, name);
+  const { x, y } = await aimAt(target);
+  await target.click();
+  const clickedAt = Date.now();
+  await sleep(200);
+  // On a stalled machine the second click would come too late for the page's own timer, so it then has the system's click count.
+  await target.page().mouse.down({ clickCount: Date.now() - clickedAt < 300 ? 1 : 2 });
+  await target.page().mouse.up({ clickCount: Date.now() - clickedAt < 300 ? 1 : 2 });
+  lastPress = { x, y, at: Date.now() };
+}
+
+/** Lets the page's next change reach the server, but drops its response. */
+export async function loseNextResponse(page) {
+  let isLost = false;
+  await page.route("**/*", async (route) => {
+    const request = route.request();
+    if (isLost || request.method() === "GET" || request.postDataJSON().dry_run) return route.fallback();
+    isLost = true;
+    await route.fetch();
+    await route.abort();
+  });
+}
+
 export const see = (scope, text) => scope.getByText(text).first().waitFor();
 
 /** Fills the open dialog's fields, by their labels. */

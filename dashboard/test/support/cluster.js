@@ -143,6 +143,10 @@ export async function startCluster({
   try {
     for (const { name, address } of nodes) await until(`${name} is ready`, async () => (await fetch(`http://${address}/ready`)).ok);
     if (!isOpen) cluster.token = cluster.createToken("tests", "admin");
+    await until("the log has its latest version", async () => {
+      const { log_version } = await cluster.get("/status");
+      return log_version.in_force === log_version.known;
+    });
   } catch (error) {
     await end();
     throw error;
