@@ -95,7 +95,7 @@ test("usage is shown by share, and downloads with a token", async (t) => {
   const page = await openAs(t, "viewer", "usage");
   await press(page, "Share");
   await page.getByRole("row", { name: /^acme 3 3 / }).waitFor();
-  assert.match(await save(page, "Download CSV"), /^usage-by-share\.csv: .*acme,3,3,/s);
+  assert.match(await save(page, "Download CSV"), /^usage-by-share-[\d-]+-to-[\d-]+\.csv: .*acme,3,3,/s);
 });
 
 test("behind a proxy that drops the port from Host, the page says what to set", async (t) => {

@@ -146,6 +146,9 @@ test("a queue gets a maximum age and a queue for dead letters", async (t) => {
   await runShownCommand(page, cluster);
   const { max_age_ms, dead_letters_to, dead_letters_after } = await cluster.get("/queues/ageing");
   assert.deepEqual([max_age_ms, dead_letters_to, dead_letters_after], [345_600_000, "ageing-dead", 5]);
+  await press(page, "Close");
+  await see(page, "ageing-dead");
+  await press(page, "Edit limits…");
   await fill(page, { "Give up at the age of": "36h" });
   await press(page, "Save");
   await see(page, "Limits of ageing saved");
@@ -169,6 +172,9 @@ test("the limits of shares are edited, and a job says why its share waits", asyn
   await fill(page, { "Rate per share": "100/1h 30m" });
   await runShownCommand(page, cluster);
   assert.deepEqual(await limits(), [1, 100, 5_400_000]);
+  await press(page, "Close");
+  await see(page, "100 per");
+  await press(page, "Edit limits…");
   await fill(page, { "Rate per share": "7/2h" });
   await press(page, "Save");
   await see(page, "7 per 2h");
