@@ -99,6 +99,36 @@ test("a job that has completed while its dialog was open doesn't run again", asy
   }
 });
 
+test("a retry after a lost response does nothing, although the page shows the next failure", async (t) => {
+  await addFailedWorkflow(cluster, "twice");
+  const page = await open(t, "jobs/twice");
+  await loseNextResponse(page);
+  await press(page, "Retry");
+  await see(page, "may or may not");
+  const call = await claim(cluster, "twice");
+  await call("fail", { retry: false, error: "the second failure" });
+  await see(page, "the second failure");
+
+  await press(page, "Retry");
+  await see(page, "twice retried");
+  assert.deepEqual(await counts("twice"), { failed: 1 });
+});
+
+test("a job that is changed between its edit and its retry isn't retried", async (t) => {
+  await addFailedWorkflow(cluster, "contested");
+  const page = await open(t, "jobs/contested");
+  await page.route("**/work/change", async (route) => {
+    const response = await route.fetch();
+    await cluster.post("/work/change", { work_id: "contested", payload: "theirs" });
+    await route.fulfill({ response });
+  });
+  await press(page, "Edit and retry…");
+  await fill(page, { Payload: '"mine"' });
+  await press(page, "Save and retry");
+  await see(dialogOf(page), "has changed since you read it");
+  assert.deepEqual(await counts("contested"), { failed: 1 });
+});
+
 test("a trial doesn't repeat a job that another operator has tried", async (t) => {
   await addFailedJobs(cluster, "tried", 3, () => "refused");
   const pages = [await open(t, "queues/tried"), await open(t, "queues/tried")];

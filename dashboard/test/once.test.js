@@ -122,9 +122,19 @@ const ACTIONS = {
     read: counts,
     expected: { failed: 2 },
   },
-  "retrying a job": { ...retryOfWorkflow, presses: "Retry", meanwhile: undefined, expected: "pending" },
+  "retrying a job": { ...retryOfWorkflow, presses: "Retry" },
   "editing and retrying": { ...retryOfWorkflow, opens: "Edit and retry…", presses: "Save and retry" },
-  "starting over": { ...retryOfWorkflow, opens: "Start over…", presses: "Forget and retry" },
+  "starting over": {
+    ...retryOfWorkflow,
+    // With a step after this one, it would also need force.
+    async prepare(id) {
+      const call = await addAndClaim(cluster, id);
+      await call("save", { step: "charge", workflow: true, value: 1 });
+      await call("fail", { retry: false, error: "no such address" });
+    },
+    opens: "Start over…",
+    presses: "Forget and retry",
+  },
   "retrying a step": { ...retryOfWorkflow, opens: "Retry this step…", presses: "Retry the step" },
   "moving a job back": {
     prepare: addDeadLetter,

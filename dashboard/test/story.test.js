@@ -23,9 +23,12 @@ const failed = async (error) => (await cluster.get(`/work/count?state=failed&err
 test("three clicks retry one error group and no other", async (t) => {
   const page = await openPage(t, browser, cluster.page);
   await page.getByRole("heading", { level: 1, name: /200 jobs of 2 queues have failed/ }).waitFor();
-  assert.match(await page.locator(".errors li").first().innerText(), /^142\s+connect ECONNREFUSED.*\s+webhooks · since .*\d\d:\d\d/);
+  assert.match(
+    await page.locator(".errors li").first().innerText(),
+    /^142\s+connect ECONNREFUSED.*\s+at deliver.*\s+webhooks · since .*\d\d:\d\d/,
+  );
   await press(page, "Retry 142…");
-  await see(page, /queue retry --state failed --error-group \w+ --all/);
+  await see(page, /queue retry --state failed --error-group \w+ --unchanged-since \S+ --limit 142/);
   await press(page, "Try one first");
   await finishJobs(cluster, "webhooks", 1);
   await see(page.getByRole("dialog"), /webhooks-\d+ completed/);
@@ -74,6 +77,6 @@ test("the headline's error is listed, even among larger groups", async (t) => {
   // Which of several troubles is the worst is the server's decision.
   await changeAnswer(page, "/status", ({ troubles }) => ({ troubles: troubles.filter(({ subject }) => subject === "payments") }));
   await page.goto(cluster.page);
-  await see(page.locator(".errors li").first(), "card declined");
+  await see(page.locator(".errors li").last(), "card declined");
   await page.unrouteAll({ behavior: "wait" });
 });

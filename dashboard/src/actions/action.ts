@@ -97,6 +97,7 @@ let failedCommand: string | undefined;
 
 // A dialog is about the page behind it, as the current token sees it.
 for (const context of [route, token]) context.subscribe(() => (opened.value = undefined));
+route.subscribe(() => (failedCommand = undefined));
 
 export function notify(notice: Notice) {
   notices.value = [...notices.value.slice(-2), notice];

@@ -278,6 +278,13 @@ export function addJob(queue?: string): Form<"queue" | "type" | "payload" | "pri
   };
 }
 
+/** Returns a failed job's version after an edit. If somebody else has changed the job too, this is the old one, which the server refuses. */
+async function afterEdit(edited: Versioned<Job>): Promise<SeenJob> {
+  const factsOf = (job: Job) => pretty([job.state, job.queue, job.priority, job.payload, job.attempts.at(-1)?.token]);
+  const current = await call("GET /work/get/{work_id}", { work_id: edited.work_id });
+  return factsOf(current) === factsOf(edited) ? current : edited;
+}
+
 /** Changes a waiting job, or changes a failed job and then retries it. */
 export function editJob(job: Versioned<Job>): Form<"queue" | "priority" | "payload"> {
   const { work_id } = job;
@@ -304,8 +311,7 @@ export function editJob(job: Versioned<Job>): Form<"queue" | "priority" | "paylo
           .join(" && "),
         async run() {
           if (changes.length) await changeJob(job, { payload, queue, priority });
-          // The change has given the job another version. The server still refuses to repeat a job that has completed since.
-          if (isRetry) await retry(changes.length ? { work_id } : job);
+          if (isRetry) await retry(await afterEdit({ ...job, queue: values.queue, priority: priority ?? job.priority, payload: edited }));
           return `${work_id} ${changes.length ? "changed" : "unchanged"}${isRetry ? " and retried" : ""}`;
         },
       };

@@ -24,7 +24,8 @@ export function change<Name extends CallName>(
   body: Calls[Name]["body"],
   { ifVersion, timeoutMs }: Options = {},
 ) {
-  const request = JSON.stringify([name, parameters, body, ifVersion]);
+  // The version doesn't count: after a lost response, the page may have loaded the version that the request itself caused.
+  const request = JSON.stringify([name, parameters, body]);
   const key = keys.get(request) ?? randomId();
   keys.set(request, key);
 
