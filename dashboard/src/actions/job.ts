@@ -278,7 +278,7 @@ export function addJob(queue?: string): Form<"queue" | "type" | "payload" | "pri
   };
 }
 
-/** Returns a failed job's version after an edit. If somebody else has changed the job too, this is the old one, which the server refuses. */
+/** Returns a failed job's version after an edit. If somebody else has changed the job too, returns the old one, which is refused. */
 async function afterEdit(edited: Versioned<Job>): Promise<SeenJob> {
   const factsOf = (job: Job) => pretty([job.state, job.queue, job.priority, job.payload, job.attempts.at(-1)?.token]);
   const current = await call("GET /work/get/{work_id}", { work_id: edited.work_id });
