@@ -46,10 +46,12 @@ fn of_python<'a>(lines: &[&'a str]) -> Option<(String, &'a str)> {
     let outermost = lines.iter().position(is_frame)?;
     let innermost = lines.iter().rposition(is_frame)?;
 
-    let next_text = lines[innermost..].iter().find(|line| !line.is_empty() && !is_indented(line));
-    let exception = next_text.filter(|line| !is_cause(line) && !line.starts_with("In the group"));
-    if let Some(exception) = exception {
-        return Some(((*exception).to_owned(), lines[innermost]));
+    // The message may have several lines, and the exceptions of a group follow it.
+    let rest = lines[innermost..].iter().skip_while(|line| line.is_empty() || is_indented(line));
+    let paragraph: Vec<&str> = rest.copied().take_while(|line| !line.is_empty()).collect();
+    if paragraph.first().is_some_and(|line| !is_cause(line) && !line.starts_with("In the group")) {
+        let texts = paragraph.into_iter().filter(|line| !line.trim_start().starts_with("+-"));
+        return Some((texts.collect::<Vec<_>>().join("\n"), lines[innermost]));
     }
 
     let before = lines[..outermost].iter().filter(|line| !line.starts_with("  …"));

@@ -108,7 +108,7 @@ main.(*Shop).charge(0xc000010000)
 }
 
 #[test]
-fn another_root_cause_or_untyped_message_is_another_group() {
+fn another_cause_or_line_of_the_message_is_another_group() {
     let python = format!(
         "{PYTHON}\nThe above exception was the direct cause of the following exception:\n\n{}",
         PYTHON.replace("ConnectionError: no route", "ChargeError: it failed")
@@ -116,8 +116,11 @@ fn another_root_cause_or_untyped_message_is_another_group() {
     let node = "TypeError: fetch failed\n    at charge (/app/a.js:2:21) {\n  \
                 [cause]: Error: no route\n      at connect (node:net:1:2)\n}";
     let anyhow = "no route\n\nStack backtrace:\n   0: anyhow::msg\n             at /anyhow/src/backtrace.rs:27:14";
+    let two_lines = PYTHON.replace("ConnectionError: no route", "ValueError: bad order\nno route");
+    let group = "  | Traceback:\n  |   File \"/app/a.py\", line 2, in connect\n  | ExceptionGroup: many\n  \
+                 +-+---- 1 ----\n    | OSError: no route\n    +----\n";
 
-    for trace in [&python, node, anyhow] {
+    for trace in [&python, node, anyhow, &two_lines, group] {
         assert_ne!(group_of(&trace.replace("no route", "no card")), group_of(trace), "{trace}");
     }
 }
