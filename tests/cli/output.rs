@@ -211,7 +211,7 @@ fn every_format_is_taken_by_every_verb() {
             &["add", "items", "--file", &items, "--batch", "batch"],
             &["children", "batch"],
             &["usage"],
-            &["retry", format],
+            &["retry", format, "--force"],
             &["discard", "--queue", format],
             &["dead-letters"],
             &["retention"],
