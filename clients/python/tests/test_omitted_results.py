@@ -63,7 +63,8 @@ def test_a_transient_error_of_a_batch_item_keeps_the_result(app, task, monkeypat
         return 1
 
     monkeypatch.setattr(quorate.AsyncClient, "_complete", fails_once)
-    with running(app.worker()):
+    # With one slot, the completion could go with the next claim instead of in a batch.
+    with running(app.worker(concurrency=2)):
         assert (one.add().result(30), errors) == (1, [])
 
 
