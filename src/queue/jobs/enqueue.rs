@@ -11,7 +11,7 @@ use crate::{
     ATTEMPTS_UNLIMITED, AddedJob, CallEffect, Change, Command, CommandReply, ConditionState,
     Conditions, Delay, JobId, JobMarks, JobNumber, JobState, LEASE_MS_DEFAULT, LEASE_MS_MAX,
     LEASE_MS_MIN, MAX_ATTEMPTS_MAX, NEEDS_A_QUEUE_MAX, Needs, NewJob, OnDuplicate, PRIORITY_MAX,
-    QueueName, QueueRestriction, Rejection, State, TAGS_MAX, Transition, Version,
+    QueueName, QueueRestriction, Rejection, State, TAGS_MAX, Transition, Version, WallMs,
     index::id_index,
     jobs::dependency::{self, InitialDependencyStatus},
     model::{
@@ -377,6 +377,7 @@ impl State {
             report,
             conditional,
             edits: ThinVec::new(),
+            waiting_since: WallMs(0),
         };
         Job {
             number: self.next_job,

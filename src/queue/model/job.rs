@@ -63,6 +63,10 @@ pub(crate) struct OptionalFields {
     /// The last changes of the job's attributes. A snapshot stores them after the job.
     #[serde(skip)]
     pub(crate) edits: ThinVec<Edit>,
+    /// When a retry or a dependency last made the job `scheduled` or `blocked`; 0 if none did. A snapshot stores it after the
+    /// job. Since log version 10.
+    #[serde(skip)]
+    pub(crate) waiting_since: WallMs,
 }
 
 /// The phase of a job, with the data that only matters in that phase.
@@ -390,11 +394,30 @@ impl Job {
         }
     }
 
-    /// The latest known time at which the job was added, became pending, was claimed, ended an attempt, finished or was changed.
+    pub(crate) fn waiting_since(&self) -> Option<WallMs> {
+        self.extras.as_ref().map(|extras| extras.waiting_since).filter(|since| since.0 > 0)
+    }
+
+    pub(crate) fn set_waiting_since(&mut self, since: WallMs) {
+        self.extras.get_or_insert_default().waiting_since = since;
+    }
+
+    /// After a change from the phase `before`: records when the job began to wait, unless another of its times says so.
+    #[inline]
+    pub(crate) fn record_start_of_wait(&mut self, before: &Phase, now: WallMs) {
+        let state = self.state();
+        let is_waiting = matches!(state, JobState::Scheduled | JobState::Blocked);
+        if is_waiting && state != before.state() && self.changed_at() < now {
+            self.set_waiting_since(now);
+        }
+    }
+
+    /// When the job was added, or last changed its state or attributes. The start of a claimed job doesn't count.
     pub(crate) fn changed_at(&self) -> WallMs {
         let attempt = self.attempts.last();
         let times = [
             self.phase.pending_since(),
+            self.waiting_since(),
             attempt.map(|attempt| attempt.claimed_at),
             attempt.and_then(|attempt| attempt.ended.as_ref()).map(|ended| ended.at),
             self.ended_at(),

@@ -70,6 +70,8 @@ const MESSAGE: StateFootprint = size(104, 40);
 const MESSAGE_KEY: StateFootprint = size(10, 8);
 const MARKS: StateFootprint = size(48, 21);
 const EXTRAS: StateFootprint = size(80, 20);
+/// The record of [`OptionalFields::waiting_since`].
+const WAITING_SINCE: StateFootprint = size(0, 28);
 const TAGS: StateFootprint = size(24, 0);
 const TAG: StateFootprint = size(3, 16);
 const RELATIONS: StateFootprint = size(90, 29);
@@ -326,6 +328,9 @@ impl EstimateFootprint for OptionalFields {
         }
         if !self.edits.is_empty() {
             size += EDITS + self.edits.iter().map(Edit::weigh).sum();
+        }
+        if self.waiting_since.0 > 0 {
+            size += WAITING_SINCE;
         }
         size + self.relations.as_deref().map(JobRelations::weigh).unwrap_or_default()
             + self.report.as_deref().map(WorkerOutput::weigh).unwrap_or_default()

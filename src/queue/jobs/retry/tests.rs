@@ -631,3 +631,37 @@ fn a_retry_keeps_a_delay_but_no_backoff() {
 fn a_kept_delay_makes_no_job_larger() {
     assert_eq!(size_of::<Phase>(), size_of::<crate::model::lease::Lease>());
 }
+
+#[test]
+fn a_job_that_begins_to_wait_has_changed() {
+    let mut bench = Fixture::new();
+    bench.run(Command::Switch(Version::TENTH)).unwrap();
+    let delayed = |job: NewJob| NewJob { delay: Delay::For(3_600_000), ..job };
+    bench.add(job("first")).unwrap();
+    bench.add(delayed(after("next", &["first"]))).unwrap();
+    bench.add(delayed(job("delayed"))).unwrap();
+    bench.add(delayed(job("untouched"))).unwrap();
+    bench.add(after("blocked", &["untouched"])).unwrap();
+    cancel(&mut bench, "delayed");
+    cancel(&mut bench, "blocked");
+    let counted_at = bench.state.wall;
+
+    bench.pass(10);
+    let first = bench.claim();
+    bench.complete(&first).unwrap();
+    retry(&mut bench, "delayed").unwrap();
+    retry(&mut bench, "blocked").unwrap();
+
+    let restored = State::restore(bench.state.freeze().records().map(Ok::<_, String>)).unwrap();
+    for state in [&bench.state, &restored] {
+        let changed = state.jobs.values().filter(|job| job.changed_at() > counted_at);
+        let changed: Vec<_> = changed.map(|job| (job.id.as_str(), job.state())).collect();
+        let expected = [
+            ("first", JobState::Completed),
+            ("next", JobState::Scheduled),
+            ("delayed", JobState::Scheduled),
+            ("blocked", JobState::Blocked),
+        ];
+        assert_eq!(changed, expected);
+    }
+}
