@@ -72,8 +72,8 @@ pub(crate) struct ClientContext {
     pub(crate) prefix: String,
     /// Whether only this run uses the cluster.
     pub(crate) is_alone: bool,
-    /// Whether the nodes run a release before 0.7 at first, which may refuse `next` and `unstarted`.
-    pub(crate) has_old_release: bool,
+    /// The kind of upgrade, if the run begins with an earlier release.
+    pub(crate) upgrade: Option<Upgrade>,
     /// Whether to stop starting new calls.
     pub(crate) is_over: AtomicBool,
     pub(crate) shared_jobs: Arc<SharedJobs>,
@@ -98,7 +98,7 @@ impl ClientContext {
             workload: Workload::Mixed,
             prefix: String::new(),
             is_alone: true,
-            has_old_release: false,
+            upgrade: None,
             is_over: AtomicBool::new(false),
             shared_jobs: Arc::default(),
             downstream: DownstreamStore::default(),
@@ -435,6 +435,15 @@ fn claimed_next(
     }
 }
 
+/// How the servers of a run are upgraded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Upgrade {
+    /// From the last release, one server at a time.
+    Rolling,
+    /// From a release before 0.7, which may refuse `next` and `unstarted`.
+    FullStop,
+}
+
 impl Client for RecordingClient {
     fn random(&mut self) -> &mut SeededRng {
         &mut self.random
@@ -474,7 +483,11 @@ impl Client for RecordingClient {
     }
 
     fn has_old_release(&self) -> bool {
-        self.context.has_old_release
+        self.context.upgrade == Some(Upgrade::FullStop)
+    }
+
+    fn repeats_require_force(&self) -> bool {
+        self.context.upgrade.is_none()
     }
 
     fn claims_next(&mut self) -> bool {

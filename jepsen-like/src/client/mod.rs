@@ -21,7 +21,7 @@ mod rate_limiter;
 mod requests;
 mod writer;
 
-pub(crate) use caller::ClientContext;
+pub(crate) use caller::{ClientContext, Upgrade};
 pub(crate) use final_reader::FinalReader;
 pub(crate) use load::{CompletedJobs, LoadGenerator};
 pub(crate) use pool::ClientPool;

@@ -66,7 +66,7 @@ impl RecordingClient {
         let pause = self.on_some_queue(OperationKind::Pause);
         let queue = pause.queue.as_ref().expect("it is of a queue");
         // Old releases make a queue private if it is paused before its first job, which S11 would report.
-        if !existing.contains(queue) && self.context.has_old_release {
+        if !existing.contains(queue) && self.has_old_release() {
             return;
         }
         self.ask(&pause).await;

@@ -150,6 +150,7 @@ fn would_do(invoke: &Event) -> Option<Effect> {
         OperationKind::Complete => Effect::Complete { token: invoke.tok? },
         OperationKind::Fail | OperationKind::Release => Effect::Free { token: invoke.tok? },
         OperationKind::Cancel => Effect::Cancel,
+        OperationKind::Retry if invoke.args["force"] == false => Effect::RetryUnlessCompleted,
         OperationKind::Retry => Effect::Retry,
         // A possible extension of a lease is no reason for it to last, and reads have no effect.
         OperationKind::Start

@@ -77,6 +77,8 @@ pub(crate) enum Effect {
     CancelOrFind,
     FindCancelled,
     Retry,
+    /// A retry without `force`.
+    RetryUnlessCompleted,
     /// Was refused: its token holds nothing.
     FindStale {
         token: u64,
@@ -124,10 +126,14 @@ impl JobState {
             Effect::Retry if matches!(self.phase, JobPhase::Completed | JobPhase::Cancelled) => {
                 Some(JobPhase::Free)
             }
-            Effect::FindStale { token } if !self.holds(token) => Some(self.phase),
-            Effect::Retry | Effect::FindFree | Effect::FindStale { .. } => {
-                is_free.then_some(JobPhase::Free)
+            Effect::RetryUnlessCompleted if self.phase == JobPhase::Cancelled => {
+                Some(JobPhase::Free)
             }
+            Effect::FindStale { token } if !self.holds(token) => Some(self.phase),
+            Effect::Retry
+            | Effect::RetryUnlessCompleted
+            | Effect::FindFree
+            | Effect::FindStale { .. } => is_free.then_some(JobPhase::Free),
         };
         phase.map(|phase| Self { phase, ..self })
     }
@@ -211,6 +217,13 @@ mod tests {
         assert!(after(&[Effect::Create, Effect::CancelOrFind, Effect::CancelOrFind]).is_some());
         assert!(after(&[Effect::Create, Effect::Cancel, Effect::FindCancelled]).is_some());
         assert!(after(&[Effect::Create, Effect::Cancel, CLAIM]).is_none());
+    }
+
+    #[test]
+    fn a_retry_without_force_repeats_no_completed_job() {
+        let retry = Effect::RetryUnlessCompleted;
+        assert!(after(&[Effect::Create, CLAIM, Effect::Complete { token: 5 }, retry]).is_none());
+        assert!(after(&[Effect::Create, Effect::Cancel, retry, CLAIM]).is_some());
     }
 
     #[test]

@@ -257,6 +257,7 @@ mod tests {
             Just(Effect::Cancel),
             Just(Effect::FindCancelled),
             Just(Effect::Retry),
+            Just(Effect::RetryUnlessCompleted),
             token.prop_map(|token| Effect::FindStale { token }),
         ]
     }

@@ -80,11 +80,13 @@ impl Call {
         Self { job: Some(job.to_owned()), ..call }
     }
 
-    /// Retries a job, even a completed one.
-    pub fn retry(job: &str, request: &str) -> Self {
-        let body = json!({"work_id": job, "force": true, "request_id": request});
+    /// Retries a job. With `"force": false` in `args`, the checker requires that this repeats no completed job.
+    pub fn retry(job: &str, request: &str, args: Value) -> Self {
+        let mut body = args.clone();
+        body["work_id"] = job.into();
+        body["request_id"] = request.into();
         let call = Self::new(OperationKind::Retry, "/work/retry".to_owned(), body);
-        Self { job: Some(job.to_owned()), request: Some(request.to_owned()), ..call }
+        Self { job: Some(job.to_owned()), request: Some(request.to_owned()), args, ..call }
     }
 
     /// The history keeps whose jobs are counted, when those of others are left out.

@@ -30,6 +30,10 @@ pub trait Client {
     fn has_old_release(&self) -> bool {
         false
     }
+    /// Whether every server refuses to retry a completed job without `force`. Earlier releases refuse the field instead.
+    fn repeats_require_force(&self) -> bool {
+        false
+    }
     /// Whether to claim the next job with the completion of this one.
     fn claims_next(&mut self) -> bool {
         false

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{Call, Client, ProducerAction, WorkloadProfile};
 
@@ -26,12 +26,22 @@ pub async fn produce(client: &mut impl Client, profile: &'static WorkloadProfile
             let Some(job) = old.job else { return };
             match step {
                 ProducerAction::Cancel => Call::cancel(&job),
-                ProducerAction::Retry => Call::retry(&job, &client.fresh()),
+                ProducerAction::Retry => retry(client, &job),
                 _ => Call::get(&job),
             }
         }
     };
     client.execute(&call).await;
+}
+
+/// Forces half of the retries, where that makes a difference.
+fn retry(client: &mut impl Client, job: &str) -> Call {
+    let mut args = json!({});
+    if client.repeats_require_force() {
+        let is_forced = client.random().below(2) == 0;
+        args["force"] = is_forced.into();
+    }
+    Call::retry(job, &client.fresh(), args)
 }
 
 /// The add of a job that there has never been; none while its queue has enough.

@@ -16,7 +16,7 @@ use super::{
     steps::{StepResult, UpgradeContext},
 };
 use crate::{
-    client::{ClientContext, ClientPool, FinalReader},
+    client::{ClientContext, ClientPool, FinalReader, Upgrade},
     cluster::{Cluster, ServerBinary},
     exit::RunError,
     monitor::{ExitAndLogMonitor, StatusSampler, record_last_samples},
@@ -89,7 +89,7 @@ fn work(
     let context = Arc::new(ClientContext {
         prefix: CLIENTS.to_owned(),
         is_alone: false,
-        has_old_release: arguments.full_stop,
+        upgrade: Some(if arguments.full_stop { Upgrade::FullStop } else { Upgrade::Rolling }),
         ..context
     });
     let first_term = cluster.greatest_term();
