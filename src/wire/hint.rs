@@ -88,6 +88,18 @@ pub fn of_cron(expression: &str) -> Option<String> {
     })
 }
 
+/// A hint for a time zone that seems to name a region, but has no daylight saving time.
+pub fn of_time_zone(name: &str) -> Option<String> {
+    let (hours, region) = match name.to_ascii_uppercase().as_str() {
+        "EST" => (5, "America/New_York"),
+        "MST" => (7, "America/Denver"),
+        _ => return None,
+    };
+    Some(format!(
+        "The time zone `{name}` is {hours} hours behind UTC all year. To follow daylight saving time, use `{region}`."
+    ))
+}
+
 /// Adds a suggestion to the error for an unknown field: a similar field of `T`, or all fields if they are few.
 pub(super) fn near_miss<T: JsonSchema + 'static>(unknown: ApiError) -> ApiError {
     near_miss_without::<T>(unknown, &[])

@@ -2,6 +2,7 @@
 
 import asyncio
 from datetime import UTC, datetime, timedelta
+from zoneinfo import ZoneInfo
 
 import pytest
 
@@ -83,6 +84,12 @@ def test_a_bad_filter_finds_nothing(client):
     with pytest.raises(quorate.NotFound):
         client.change("nobody", priority=1)
     assert client.get(job.id).state == "pending"
+
+
+def test_a_time_zone_may_be_a_zone_info(client):
+    made = client.set_schedule("report", cron="@daily", time_zone=ZoneInfo("Europe/Berlin"))
+
+    assert made.time_zone == "Europe/Berlin"
 
 
 def test_a_schedule_adds_jobs(client):

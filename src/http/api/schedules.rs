@@ -21,7 +21,7 @@ use crate::{
     wire::{
         ApiError, Done, GetScheduleQuery, MissedTimes, OperationRequest, Overlapping, Schedule,
         ScheduleOperated, ScheduleResponse, SchedulesQuery, SchedulesResponse, SetScheduleRequest,
-        hint_of_cron,
+        hint_of_cron, hint_of_time_zone,
     },
 };
 
@@ -115,6 +115,7 @@ pub(super) async fn set(mut call: Call) -> Result<Reply, Failure> {
     let status = Some(if is_new { Done::Created } else { Done::Updated });
     let code = if is_new && !duplicate { StatusCode::CREATED } else { StatusCode::OK };
     let hint = schedule.cron.as_deref().and_then(hint_of_cron);
+    let hint = hint.or_else(|| schedule.time_zone.as_deref().and_then(hint_of_time_zone));
     let body = ScheduleResponse { status, schedule, duplicate, hint, rev };
     Ok(Reply::ok(&body).with_status(code).at(rev))
 }

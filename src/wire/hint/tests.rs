@@ -206,3 +206,9 @@ fn an_error_translates_the_names_of_other_queues() {
     assert!(error.error.contains("`work_id` is"), "{error:?}");
     assert_eq!(hint(r#"{"jobId":"a"}"#), None);
 }
+
+#[test]
+fn a_time_zone_without_daylight_saving_suggests_its_region() {
+    assert!(of_time_zone("EST").unwrap().contains("`America/New_York`"));
+    assert_eq!(of_time_zone("America/New_York"), None);
+}

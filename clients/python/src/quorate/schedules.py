@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Any, Literal
 from urllib.parse import quote
+from zoneinfo import ZoneInfo
 
 from ._options import check_options
 from .jobs import JobOptions, Seconds, as_sent, milliseconds
@@ -16,7 +17,7 @@ class ScheduleOptions(JobOptions, total=False):
     #: The times, as `cron` has them: `minute hour day month weekday`, or `@daily`.
     cron: str
     #: The time zone of `cron`: UTC unless it says otherwise.
-    time_zone: str
+    time_zone: str | ZoneInfo
     #: Instead of `cron`: one comes every so long, counted from 1970 on, so that an hour is each full hour.
     every: Seconds
     #: What becomes of times at which no server ran: the last one gets its job late, or none does, or all do.
@@ -79,6 +80,8 @@ def as_schedule(payload: Any, options: Mapping[str, Any]) -> dict[str, Any]:
             of_job[name] = value
         elif name == "every":
             body["every_ms"] = milliseconds(name, value)
+        elif isinstance(value, ZoneInfo):
+            body[name] = str(value)
         else:
             body[name] = value
     return body | {"job": as_sent(payload, of_job)}
