@@ -6,7 +6,7 @@ use flate2::{Compression, write::GzEncoder};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::harness::{Server, TIMEOUT, User, finish, signal, until};
+use crate::harness::{CommandOutput, Server, TIMEOUT, User, finish, signal, until};
 
 fn user_and_server() -> (User, Server) {
     let mut user = User::new();
@@ -18,6 +18,12 @@ fn user_and_server() -> (User, Server) {
 fn lines(count: u32) -> String {
     let lines: Vec<String> = (1..=count).map(|n| format!("{{\"n\": {n}}}")).collect();
     lines.join("\n") + "\n"
+}
+
+fn piped(user: &User, words: &[&str], text: &str) -> CommandOutput {
+    let mut child = user.command(words).stdin(std::process::Stdio::piped()).spawn().unwrap();
+    child.stdin.take().unwrap().write_all(text.as_bytes()).unwrap();
+    finish(child)
 }
 
 #[test]
@@ -38,16 +44,36 @@ fn every_line_becomes_a_job_and_a_repeated_import_adds_nothing() {
 
 #[test]
 #[ignore = "slow"]
-fn a_bad_line_is_named_and_what_was_acknowledged_is_counted() {
+fn a_bad_line_anywhere_adds_nothing() {
     let (user, _server) = user_and_server();
-    let file = user.write("jobs.ndjson", &format!("{}{{\"priority\": 900}}\n", lines(1200)));
-    let said = user.queue(&["add", "--file", &file, "--import-id", "imp"]);
+    let objects = format!("{}{{\"priority\": 900}}\n", lines(1200));
+    let table = format!("to,n\n{}Lee, Ann,1\n", "bo,1\n".repeat(1199));
+    let list = format!("[{objects}]");
+    let from_files = [("jobs.ndjson", &objects), ("jobs.csv", &table)]
+        .map(|(name, text)| user.queue(&["add", "--file", &user.write(name, text)]));
+    let from_pipes = [&table, &list].map(|text| piped(&user, &["add", "--file", "-"], text));
+
+    for said in from_files.iter().chain(&from_pipes) {
+        assert_eq!(said.code, Some(1), "{said:?}");
+        assert!(said.stderr.contains("line 1201: "), "{said:?}");
+        assert!(said.stderr.contains("No job was added"), "{said:?}");
+    }
+    assert_eq!(user.queue(&["count"]).with_code(0).trim(), "0");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_pipe_of_json_lines_continues_after_a_bad_line() {
+    let (user, _server) = user_and_server();
+    let words = ["add", "--file", "-", "--import-id", "imp"];
+    let said = piped(&user, &words, &format!("{}{{\"priority\": 900}}\n", lines(1200)));
     assert_eq!(said.code, Some(1), "{}", said.stderr);
     assert!(said.stderr.contains("line 1201: `priority`"), "{}", said.stderr);
     assert!(said.stderr.contains("1000 jobs acknowledged"), "{}", said.stderr);
+    assert!(said.stderr.contains("repeat the command with --import-id imp"), "{}", said.stderr);
     assert_eq!(said.stdout.lines().count(), 1000);
-    user.write("jobs.ndjson", &format!("{}{{\"priority\": 90}}\n", lines(1200)));
-    user.queue(&["add", "--file", &file, "--import-id", "imp"]).with_code(0);
+
+    piped(&user, &words, &format!("{}{{\"priority\": 90}}\n", lines(1200))).with_code(0);
     let status = user.queue(&["status"]).with_code(0);
     assert!(status.contains("total 1201"), "{status}");
 }
@@ -226,7 +252,7 @@ fn what_cannot_be_read_in_one_way_is_refused_with_the_way_out() {
             b"queue,priority\nmail,high\n",
             "line 2: `priority` must be an integer from 0 to 100",
         ),
-        ("both.csv", b"a;b,c\n1;2,3\n", "sep=;"),
+        ("both.csv", b"a;b,c\n1;2,3\n", "--separator ';'"),
     ] {
         std::fs::write(user.path(name), bytes).unwrap();
         let said = user.queue(&["add", "--file", name]);
@@ -236,7 +262,6 @@ fn what_cannot_be_read_in_one_way_is_refused_with_the_way_out() {
 }
 
 // Situation: postal codes look like numbers for longer than a beginning is. Claim: none loses its zero, and a note names the cell.
-// What comes through a pipe cannot be read twice, so there the line is refused.
 #[test]
 #[ignore = "slow"]
 fn a_column_is_what_all_of_it_is() {
@@ -256,12 +281,9 @@ fn a_column_is_what_all_of_it_is() {
         let job = user.queue(&["get", &format!("imp-{line}"), "-o", "json"]).with_code(0);
         assert_eq!(serde_json::from_str::<Value>(&job).unwrap()["payload"], payload);
     }
-    let mut command = user.command(&["add", "--file", "-"]);
-    let mut child = command.stdin(std::process::Stdio::piped()).spawn().unwrap();
-    child.stdin.take().unwrap().write_all(table.as_bytes()).unwrap();
-    let said = finish(child);
-    assert_eq!(said.code, Some(1));
-    assert!(said.stderr.contains("line 1502: `01067` is in the column `zip`"), "{}", said.stderr);
+    let again = piped(&user, &["add", "--file", "-", "--import-id", "imp", "-o", "json"], &table);
+    let summary: Value = serde_json::from_str(&again.with_code(0)).unwrap();
+    assert_eq!(summary["duplicates"], 1501, "a pipe gives the same jobs");
 }
 
 // No server runs, because there is nothing to send.
@@ -284,7 +306,7 @@ fn a_file_without_jobs_says_so() {
     // Without a table's name, a single line may be any text.
     user.write("header", "queue,to\n");
     let error = user.queue(&["add", "--file", "header"]).stderr(1);
-    assert!(error.contains("line 1: found no jobs"), "{error}");
+    assert!(error.contains("line 1: is no JSON object, and no header"), "{error}");
 }
 
 #[test]
@@ -300,10 +322,6 @@ fn the_named_queue_is_the_default_for_jobs_that_name_none() {
     user.write("jobs.json", "{\"n\": 3}\n{\"priority\": 900}\n");
     let said = user.queue(&["add", "--queue", "sms", "--file", "jobs.json", "--import-id", "b"]);
     assert!(said.stderr.contains("No job was added"), "{said:?}");
-    user.write("jobs.json", &format!("{}{{\"priority\": 900}}\n", "{}\n".repeat(1000)));
-    let said = user.queue(&["add", "--queue", "sms", "--file", "jobs.json", "--import-id", "b"]);
-    assert!(said.stderr.contains("repeat the command with --import-id b"), "{said:?}");
-    assert_eq!(user.queue(&["count", "--queue", "sms"]).with_code(0).trim(), "1000");
     user.queue(&["add", "--file", "jobs.csv", "--type", "t", "--priority", "9"]).with_code(0);
     assert_eq!(user.queue(&["count", "--type", "t"]).with_code(0).trim(), "2");
 }
@@ -322,16 +340,17 @@ fn a_hint_about_a_column_appears_once() {
 
 #[test]
 #[ignore = "slow"]
-fn formatted_numbers_and_a_total_get_notes_and_are_added_unchanged() {
+fn a_total_is_refused_and_formatted_numbers_get_notes() {
     let (user, _server) = user_and_server();
     user.write("jobs.csv", "to,mass,price,zip\na,1.250E+01,$12.50,01067\nTOTAL,,$12.50,\n");
-    let said = user.queue(&["add", "--file", "jobs.csv"]);
-    for note in
-        ["`mass` stays text", "`price` stays text", "line 3: the last row looks like a total"]
-    {
+    let error = user.queue(&["add", "--file", "jobs.csv"]).stderr(1);
+    assert!(error.contains("looks like a total") && error.contains("--keep 3"), "{error}");
+
+    let said = user.queue(&["add", "--file", "jobs.csv", "--keep", "3"]);
+    for note in ["the whole column `mass` text", "the whole column `price` text"] {
         assert!(said.stderr.contains(note), "{said:?}");
     }
-    assert_eq!(said.stderr.lines().count(), 4, "{said:?}");
+    assert_eq!(said.stderr.lines().count(), 3, "{said:?}");
     let jobs = payloads(&user, "default");
     assert_eq!(
         jobs[0].1,
@@ -343,4 +362,33 @@ fn formatted_numbers_and_a_total_get_notes_and_are_added_unchanged() {
         user.queue(&["add", "--file", "plain.csv"]).stderr.trim_end(),
         "note: line 1 is the header, with the payload fields `title`, `price`"
     );
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_flags_for_reading_also_apply_to_a_batch() {
+    let (user, _server) = user_and_server();
+    user.write("jobs.csv", "queue,group\neu,admins\nus,staff\n");
+    let words = ["add", "mail", "--file", "jobs.csv", "--batch", "b"];
+    assert!(user.queue(&words).stderr(1).contains("--payload-only"));
+
+    user.queue(&[&words[..], &["--payload-only", "--skip", "3"]].concat()).with_code(0);
+    let found: Vec<Value> = payloads(&user, "mail").into_iter().map(|(_, it)| it).collect();
+    assert_eq!(found, [json!({"queue": "eu", "group": "admins"})]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn at_sets_the_time_of_a_job_and_of_a_list() {
+    let (user, _server) = user_and_server();
+    let at = ["add", "--at", "2100-01-01T00:00:00Z"];
+    let single = user.queue(&at).with_code(0);
+    let list = [&at[..], &["--file", "-", "--read-as", "lines"]].concat();
+    let listed = piped(&user, &list, "a.pdf\r\n").with_code(0);
+
+    for (id, payload) in [(single, json!({})), (listed, json!("a.pdf"))] {
+        let job = user.queue(&["get", &id, "-o", "json"]).with_code(0);
+        let job: Value = serde_json::from_str(&job).unwrap();
+        assert_eq!((&job["run_at_ms"], &job["payload"]), (&json!(4_102_444_800_000_u64), &payload));
+    }
 }

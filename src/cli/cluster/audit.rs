@@ -5,7 +5,7 @@ use clap::Args;
 use crate::{
     cli::{
         base::{Exit, Failure},
-        input::past_time::moment,
+        input::clock_time::moment,
         output::{
             pages::{PagePrinter, items_of, page_size},
             report::{Cell, CommandOutput, StdoutState, Table},

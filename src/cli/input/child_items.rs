@@ -1,10 +1,9 @@
 //! The children that a file describes: checked, counted and hashed before the first page is sent.
 
 use std::{
-    env,
-    fs::{self, File},
-    io::{self, BufWriter, Write as _},
-    os::unix::fs::{FileExt as _, OpenOptionsExt as _},
+    fs::File,
+    io::{BufWriter, Write as _},
+    os::unix::fs::FileExt as _,
     path::Path,
     thread,
 };
@@ -14,9 +13,12 @@ use indicatif::ProgressBar;
 use serde_json::value::RawValue;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::oneshot;
-use ulid::Ulid;
 
-use super::job_file::{self, HintPrinter, ImportError, JobDefaults, ParsedJob, REQUEST_BYTES};
+use super::{
+    job_defaults::JobDefaults,
+    job_file::{self, FileOptions, IF_DATA, ImportError, ParsedJob, REQUEST_BYTES},
+    line_hints::{HintPrinter, of_line},
+};
 use crate::{
     cli::base::{Exit, Failure},
     client::ClientError,
@@ -47,16 +49,17 @@ impl ChildItems {
     ///
     /// Only a batch's digest covers the queues, because a deploy may change those of a waiting workflow's children.
     pub(crate) async fn read(
-        file: &Path,
+        path: &Path,
+        options: FileOptions,
         defaults: JobDefaults,
         is_batch: bool,
     ) -> Result<Self, Failure> {
-        let (source, length) = job_file::open(file)?;
-        let (progress, file) = (job_file::progress_bar(length), file.to_owned());
+        let file = job_file::open(path)?;
+        let progress = job_file::progress_bar();
+        let path = path.to_owned();
         let (sender, receiver) = oneshot::channel();
         thread::spawn(move || {
-            let items =
-                Self::spool(progress.wrap_read(source), &file, &defaults, is_batch, &progress);
+            let items = Self::spool(file, &path, options, &defaults, is_batch, &progress);
             progress.finish_and_clear();
             drop(sender.send(items));
         });
@@ -64,14 +67,15 @@ impl ChildItems {
     }
 
     fn spool(
-        source: impl io::Read + Send + 'static,
-        file: &Path,
+        file: File,
+        path: &Path,
+        options: FileOptions,
         defaults: &JobDefaults,
         is_batch: bool,
         progress: &ProgressBar,
     ) -> Result<Self, Failure> {
-        let mut jobs = job_file::jobs_of(source, file, progress)?;
-        let mut spool = BufWriter::new(temporary_file().map_err(cannot_spool)?);
+        let mut jobs = job_file::prepare(file, path, options, progress)?.jobs()?;
+        let mut spool = BufWriter::new(job_file::temporary_file().map_err(ImportError::Spool)?);
         let (mut bounds, mut lines, mut total) = (vec![0], Vec::new(), 0);
         let (mut hash, mut hints) = (Sha256::new(), HintPrinter::default());
         let (mut queue, mut text) = (defaults.job.queue.clone(), Vec::new());
@@ -94,7 +98,7 @@ impl ChildItems {
             }
             text.clear();
             serde_json::to_writer(&mut text, &job).expect("it is a map with text keys");
-            spool.write_all(&text).map_err(cannot_spool)?;
+            spool.write_all(&text).map_err(ImportError::Spool)?;
             bounds.push(bounds[lines.len()] + text.len());
             lines.push(line);
             if total == 0 {
@@ -102,14 +106,13 @@ impl ChildItems {
             }
             total += 1;
             if total % 256 == 1 {
-                progress.set_message(format!("checking {total}"));
+                progress.set_message(format!("checking {total} jobs"));
             }
         }
         if total == 0 {
-            job_file::note_no_jobs(file, jobs.header(), progress);
+            job_file::note_no_jobs(path, progress);
         }
-        job_file::note_total(&jobs, progress);
-        let spool = spool.into_inner().map_err(|error| cannot_spool(error.into_error()))?;
+        let spool = spool.into_inner().map_err(|error| ImportError::Spool(error.into_error()))?;
         let digest = HEXLOWER.encode(&hash.finalize()[..16]);
         Ok(Self { spool, bounds, lines, total, digest, queue })
     }
@@ -135,15 +138,18 @@ impl ChildItems {
         let count = bounds.partition_point(|it| it - start < REQUEST_BYTES);
         let bounds = &bounds[..=count.min(BATCH_ITEMS_MAX).min(bounds.len() - 1)];
         let mut text = vec![0; bounds[bounds.len() - 1] - start];
-        self.spool.read_exact_at(&mut text, start as u64).map_err(cannot_spool)?;
+        self.spool.read_exact_at(&mut text, start as u64).map_err(ImportError::Spool)?;
         let item = |ends: &[usize]| serde_json::from_slice(&text[ends[0] - start..ends[1] - start]);
-        bounds.windows(2).map(|ends| item(ends).map_err(|it| cannot_spool(it.into()))).collect()
+        bounds
+            .windows(2)
+            .map(|ends| item(ends).map_err(|it| ImportError::Spool(it.into()).into()))
+            .collect()
     }
 
     /// Adds the lines of a page to its error.
     pub(crate) fn failure_of(&self, page: &ChildPage, error: ClientError) -> Failure {
         let lines = self.lines.get(page.offset as usize..).unwrap_or_default();
-        job_file::of_line(error, &lines[..page.items.len()])
+        of_line(error, &lines[..page.items.len()])
     }
 }
 
@@ -157,27 +163,13 @@ fn problem(job: &AddRequest, index: u32) -> Option<String> {
         ("depends_min", job.depends_min.is_some()),
     ];
     if let Some((field, _)) = fields.iter().find(|(_, is_set)| *is_set) {
-        Some(format!("a child job can't have `{field}`; remove it, or move it into `payload`"))
+        Some(format!(
+            "a child job can't have `{field}`; remove it, or move it into `payload`. {IF_DATA}"
+        ))
     } else if job.tags.keys().filter(|key| *key != PARENT_TAG).count() >= TAGS_MAX {
         Some(format!("a child job can have at most {} `tags`", TAGS_MAX - 1))
     } else {
         (index >= CHILDREN_MAX)
             .then(|| format!("a set can have at most {CHILDREN_MAX} jobs; split the file"))
     }
-}
-
-fn temporary_file() -> io::Result<File> {
-    let path = env::temp_dir().join(format!("quorate-items-{}", Ulid::generate()));
-    let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
-    fs::remove_file(path).map(|()| file)
-}
-
-#[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
-fn cannot_spool(error: io::Error) -> Failure {
-    let folder = env::temp_dir();
-    let message = format!(
-        "can't keep a copy of the jobs in {}: {error}; set TMPDIR to a folder with more space",
-        folder.display()
-    );
-    Failure::new(Exit::FAILED, "files", message)
 }

@@ -2,7 +2,7 @@
 
 use clap::{ArgGroup, Args};
 
-use super::{past_time::moment, values};
+use super::{clock_time::moment, values};
 use crate::{
     client::ListRequest,
     queue::{JobState, QueueName, ShareName, WorkType, WorkerId},

@@ -18,8 +18,14 @@ use super::{
 use crate::{
     cli::{
         base::{Exit, Failure},
-        input::{self, child_items::ChildItems, job_file::JobDefaults, needs},
-        output::report::{Cell, CommandOutput, Table, print_stderr},
+        input::{
+            self, child_items::ChildItems, clock_time, job_defaults::JobDefaults,
+            job_file::FileOptions, needs,
+        },
+        output::{
+            report::{Cell, CommandOutput, Table, print_stderr},
+            times::now_ms,
+        },
         session::Session,
     },
     client::{Answer, fresh_job_id},
@@ -33,7 +39,8 @@ Examples:
   queue add mail '{\"to\": \"a\"}'
   queue add '{\"n\": 1}' --wait              in the queue `default`; show the result
   queue add mail @letter.json --delay 1h   with the payload in a file
-  queue add mail --file letters.csv        one job for each row";
+  queue add mail --file letters.csv        one job for each row
+  ls | queue add images --file - --read-as lines";
 
 /// Options of a new job.
 #[derive(Debug, Args)]
@@ -100,6 +107,9 @@ pub(crate) struct AddArgs {
     words: AddWords,
     #[command(flatten)]
     job: JobArgs,
+    /// Run the job at this time, such as `'2027-01-06 03:00'` or the next `03:00`, in this machine's time zone.
+    #[arg(long, value_name = "TIME", value_parser = clock_time::future, conflicts_with = "delay")]
+    at: Option<u64>,
     /// Use this job id, which makes the add idempotent [default: a new id].
     #[arg(long, value_name = "ID", value_parser = JobId::parse)]
     id: Option<JobId>,
@@ -124,11 +134,11 @@ pub(crate) struct AddArgs {
           num_args = 0..=1, require_equals = true, default_missing_value = get::FOREVER)]
     wait: Option<Duration>,
     /// Add the jobs in this file (`-`: stdin): JSON objects with the fields of `POST /work/add`, or a table
-    /// with a header (CSV, TSV). Flags such as `--type` are defaults for its jobs.
+    /// with a header (CSV, TSV). Checks the whole file first. Flags such as `--type` are defaults for its jobs.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["payload", "id", "unique", "on_duplicate"])]
     file: Option<PathBuf>,
     /// With `--file`: add the jobs as a batch with this id, which `--wait`, `--after`, `queue children`, `retry` and
-    /// `cancel` treat as one job. Checks the whole file first. Repeat the command to continue an interrupted add.
+    /// `cancel` treat as one job. Repeat the command to continue an interrupted add.
     #[arg(long, value_name = "ID", requires = "file", value_parser = JobId::parse,
           conflicts_with_all = ["import_id", "in_flight", "after", "after_min", "group"])]
     batch: Option<JobId>,
@@ -141,6 +151,8 @@ pub(crate) struct AddArgs {
     #[arg(long, value_name = "N", requires = "file", default_value_t = 4,
           value_parser = clap::value_parser!(u8).range(1..=16))]
     in_flight: u8,
+    #[command(flatten)]
+    file_options: FileOptions,
 }
 
 fn unique_key(text: &str) -> Result<String, String> {
@@ -152,18 +164,24 @@ fn unique_key(text: &str) -> Result<String, String> {
 
 impl AddArgs {
     pub(crate) async fn run(mut self, session: &Session) -> Result<Exit, Failure> {
+        if self.at.is_some_and(|at| at < now_ms()) {
+            print_stderr("note: the time of --at has passed, so there is no delay\n");
+        }
         if let Some(file) = self.file.clone() {
+            let options = self.file_options.clone();
             let (batch, import_id) = (self.batch.take(), self.import_id.take());
             let (wait, in_flight) = (self.wait, usize::from(self.in_flight));
             let defaults = JobDefaults { retry_for: self.job.retry_for, job: self.request()? };
             if let Some(id) = batch {
-                let items = ChildItems::read(&file, defaults, true).await?.into();
+                let items = ChildItems::read(&file, options, defaults, true).await?.into();
                 return JobBatch { session, id, items }.run(wait).await;
             }
             if wait.is_some() {
                 return Err(Failure::usage("to wait for the jobs of --file, add --batch ID"));
             }
-            return import::Import::new(import_id, defaults, in_flight).run(session, &file).await;
+            return import::Import::new(import_id, defaults, in_flight)
+                .run(session, &file, options)
+                .await;
         }
         // The parser waives `requires` if another flag conflicts with `--file`.
         if self.batch.is_some() {
@@ -214,6 +232,7 @@ impl AddArgs {
             request.payload = Some(positional_payload(given)?);
         }
         request.work_id = self.id;
+        request.run_at_ms = self.at;
         request.unique = self.unique;
         request.on_duplicate = self.on_duplicate.map(|mode| match mode {
             DuplicatePolicy::Skip => OnDuplicate::Skip,
@@ -403,6 +422,11 @@ mod tests {
             &["--file", "x", "--unique", "k"],
             &["--file", "x", "--on-duplicate", "skip"],
             &["--import-id", "x"],
+            &["--at", "03:00", "--delay", "1s"],
+            &["--payload-only"],
+            &["--file", "x", "--skip", "0"],
+            &["--file", "x", "--skip", "5-2"],
+            &["--file", "x", "--separator", ",;"],
             &["--batch", "b"],
             &["--file", "x", "--batch", "b", "--import-id", "x"],
             &["--in-flight", "0", "--file", "x"],

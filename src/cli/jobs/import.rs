@@ -1,4 +1,4 @@
-//! `queue add --file`: adds a file of jobs in batches, several at once.
+//! `queue add --file`: checks a whole file, and then adds its jobs in batches, several at once.
 //!
 //! ```text
 //!   file ─▶ text ─▶ jobs, as JSON or a table ─▶ (bounded) ─▶ batches in flight, oldest first ─▶ acknowledged
@@ -8,11 +8,12 @@
 //! depends on another (`depends_on`), has a group or replaces another is sent only after all earlier batches are acknowledged.
 
 mod batches;
+mod check;
 
 use std::{
     collections::VecDeque,
-    io,
-    path::Path,
+    fs::File,
+    path::{Path, PathBuf},
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -33,9 +34,10 @@ use self::batches::{Batch, BatchReader};
 use crate::{
     cli::{
         base::{Exit, Failure},
-        input::job_file::{
-            HintPrinter, ImportError, JobDefaults, jobs_of, note_no_jobs, note_total, of_line,
-            open, progress_bar,
+        input::{
+            job_defaults::JobDefaults,
+            job_file::{self, FileOptions, ImportError},
+            line_hints::{HintPrinter, of_line},
         },
         output::report::{CommandOutput, Table, cannot_print, for_people, jobs, print},
         session::Session,
@@ -72,8 +74,6 @@ pub(super) struct Import {
     /// How many of the duplicates were merged into another job because of `unique`.
     merged: u64,
     hints: HintPrinter,
-    /// How many bytes of the file have been read.
-    read: Arc<AtomicU64>,
 }
 
 /// A batch that was sent and has no response yet.
@@ -112,15 +112,25 @@ impl Import {
             duplicates: 0,
             merged: 0,
             hints: HintPrinter::default(),
-            read: Arc::default(),
         }
     }
 
-    pub(super) async fn run(mut self, session: &Session, file: &Path) -> Result<Exit, Failure> {
-        let (source, length) = open(file)?;
-        let progress = progress_bar(length);
-        let source = CountingReader { source, read: Arc::clone(&self.read) };
-        let batches = read_ahead(source, file, &self.id, self.defaults.clone(), progress.clone());
+    pub(super) async fn run(
+        mut self,
+        session: &Session,
+        path: &Path,
+        options: FileOptions,
+    ) -> Result<Exit, Failure> {
+        let progress = job_file::progress_bar();
+        let reading = Reading {
+            file: job_file::open(path)?,
+            path: path.to_owned(),
+            options,
+            import_id: self.id.clone(),
+            defaults: self.defaults.clone(),
+            progress: progress.clone(),
+        };
+        let batches = reading.start();
         let ended = tokio::select! {
             ended = self.send_all(session, batches, &progress) => ended,
             _ = tokio::signal::ctrl_c() => Err(Failure::new(Exit::INTERRUPTED, "interrupted", "interrupted")),
@@ -206,8 +216,7 @@ impl Import {
         self.duplicates += added.iter().filter(|item| item.duplicate).count() as u64;
         let answered_ids = added.iter().map(|item| Some(&item.work_id)).zip(&answered.ids);
         self.merged += answered_ids.filter(|(id, sent)| *id != sent.as_ref()).count() as u64;
-        progress.set_position(self.read.load(Ordering::Relaxed));
-        progress.set_message(self.acknowledged.to_string());
+        progress.set_message(jobs(self.acknowledged));
         let lines: Vec<String> = match session.style.format {
             Format::Plain => added.iter().map(|item| item.work_id.to_string()).collect(),
             Format::Jsonl => added.iter().map(|item| json!(item).to_string()).collect(),
@@ -282,62 +291,53 @@ fn send(session: &Session, batch: Batch, successes: Arc<AtomicU64>) -> SentBatch
     SentBatch { lines: batch.lines, ids, answer }
 }
 
-/// Counts the bytes that are read from a source.
-struct CountingReader<R> {
-    source: R,
-    read: Arc<AtomicU64>,
-}
-
-impl<R: io::Read> io::Read for CountingReader<R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let read = self.source.read(buffer)?;
-        self.read.fetch_add(read as u64, Ordering::Relaxed);
-        Ok(read)
-    }
-}
-
-/// Reads and parses in a separate thread, which ends with the input, at the first bad line, or when the
-/// receiver is dropped. Prints the notes about the file as a whole.
-fn read_ahead(
-    source: impl io::Read + Send + 'static,
-    file: &Path,
-    import_id: &str,
+/// The work of the thread that reads ahead.
+struct Reading {
+    file: File,
+    path: PathBuf,
+    options: FileOptions,
+    import_id: String,
     defaults: JobDefaults,
     progress: ProgressBar,
-) -> mpsc::Receiver<Result<Batch, ImportError>> {
-    let (sender, receiver) = mpsc::channel(BATCHES_READ_AHEAD);
-    let (file, import_id) = (file.to_owned(), import_id.to_owned());
-    std::thread::spawn(move || {
-        let jobs = match jobs_of(source, &file, &progress) {
-            Ok(jobs) => jobs,
-            Err(error) => {
+}
+
+impl Reading {
+    /// The thread ends with the input, at the first error, or when the receiver is dropped.
+    fn start(self) -> mpsc::Receiver<Result<Batch, ImportError>> {
+        let (sender, receiver) = mpsc::channel(BATCHES_READ_AHEAD);
+        std::thread::spawn(move || {
+            if let Err(error) = self.read(|batch| sender.blocking_send(Ok(batch)).is_ok()) {
                 // The receiver may be dropped already.
-                return drop(sender.blocking_send(Err(error)));
+                drop(sender.blocking_send(Err(error)));
             }
-        };
-        let header = jobs.header();
-        let mut reader = BatchReader::new(jobs, &import_id, defaults);
-        let mut batches = reader.by_ref().peekable();
+        });
+        receiver
+    }
+
+    /// Passes each batch to `deliver`, until that returns `false`.
+    fn read(self, deliver: impl Fn(Batch) -> bool) -> Result<(), ImportError> {
+        let mut file = job_file::prepare(self.file, &self.path, self.options, &self.progress)?;
+        let is_stream = file.is_stream();
+        if !is_stream {
+            check::check_all(file.jobs()?, &self.defaults)?;
+        }
+
+        let mut batches = BatchReader::new(file.jobs()?, &self.import_id, self.defaults).peekable();
         if batches.peek().is_none() {
-            note_no_jobs(&file, header, &progress);
+            job_file::note_no_jobs(&self.path, &self.progress);
         }
         let mut is_first = true;
-        while let Some(batch) = batches.next() {
-            let batch = match batch {
-                Ok(batch) => batch,
-                Err(error) => return drop(sender.blocking_send(Err(error))),
-            };
-            // A file of one batch is added atomically. A pipe isn't read ahead to find out, because its writer may pause.
+        while let Some(batch) = batches.next().transpose()? {
+            // A file of one batch is added atomically. A stream isn't read ahead to find out, because its writer may pause.
             let may_be_all =
-                std::mem::take(&mut is_first) && (!file.is_file() || batches.peek().is_none());
+                std::mem::take(&mut is_first) && (is_stream || batches.peek().is_none());
             let pieces = if may_be_all { vec![batch] } else { batch.into_pieces() };
-            if pieces.into_iter().any(|piece| sender.blocking_send(Ok(piece)).is_err()) {
-                return;
+            if !pieces.into_iter().all(&deliver) {
+                break;
             }
         }
-        note_total(&reader.jobs, &progress);
-    });
-    receiver
+        Ok(())
+    }
 }
 
 #[cfg(test)]

@@ -1,51 +1,57 @@
 //! Errors in a file of jobs.
 
-use std::io;
+use std::{env, io};
 
 use crate::{
-    cli::base::{Exit, Failure},
+    cli::{
+        base::{Exit, Failure},
+        output::report::shortened,
+    },
     config::DecodeError,
 };
 
 /// The error that ends the reading of a file.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ImportError {
-    /// A line isn't a valid job.
+    /// A line, counted from 1, isn't a valid job or can't be read.
     #[error("line {line}: {reason}")]
-    Bad {
-        /// From 1.
-        line: u64,
-        /// The reason, for people.
-        reason: String,
-    },
-    /// The input can't be read further.
-    #[error("line {line}: {source}")]
-    Io {
-        /// The current line.
-        line: u64,
-        /// The error of the source.
-        source: io::Error,
-    },
-    /// The file isn't text.
+    Bad { line: u64, reason: String },
+    /// The file as a whole can't be used.
     #[error("{0}")]
     File(String),
+    /// The temporary file can't be written or read.
+    #[error(
+        "can't keep a copy of the jobs in {folder}: {0}; set TMPDIR to a folder with more space",
+        folder = env::temp_dir().display()
+    )]
+    Spool(io::Error),
 }
 
 impl ImportError {
+    pub(crate) fn at(line: u64, reason: impl Into<String>) -> Self {
+        Self::Bad { line, reason: reason.into() }
+    }
+
     /// Converts an error of the source at this line.
-    pub(super) fn of_io(line: u64, source: io::Error) -> Self {
-        match DecodeError::inside(&source) {
-            Some(DecodeError { line: Some(line), .. }) => {
-                Self::Bad { line: *line, reason: source.to_string() }
-            }
-            Some(DecodeError { line: None, .. }) => Self::File(source.to_string()),
-            None => Self::Io { line, source },
+    pub(super) fn of_io(line: u64, source: &io::Error) -> Self {
+        match DecodeError::inside(source).map_or(Some(line), |error| error.line) {
+            Some(line) => Self::at(line, source.to_string()),
+            None => Self::File(source.to_string()),
         }
     }
 }
 
 impl From<ImportError> for Failure {
     fn from(error: ImportError) -> Self {
-        Self::new(Exit::FAILED, "bad_line", error.to_string())
+        let code = if matches!(error, ImportError::Spool(_)) { "files" } else { "bad_line" };
+        Self::new(Exit::FAILED, code, error.to_string())
     }
+}
+
+/// Returns the beginning of a user's text for a message, with invisible characters spelled out.
+pub(super) fn visible(text: &str) -> String {
+    let spelled = |letter: char| {
+        if letter.is_ascii() { letter.to_string() } else { letter.escape_debug().to_string() }
+    };
+    shortened(text.trim_ascii(), 40).chars().map(spelled).collect()
 }

@@ -2,22 +2,25 @@
 
 use std::io::BufRead;
 
-use serde::de::IgnoredAny;
+use serde::{Deserialize as _, de::IgnoredAny};
+use serde_json::Map;
 
 use super::{
     error::ImportError,
-    fence::is_fence,
-    parsed_job::{JOB_BYTES_MAX, ParsedJob},
+    options::FileOptions,
+    parsed_job::{IF_DATA, JOB_BYTES_MAX, ParsedJob, job_with_payload},
 };
-use crate::wire::{AddRequest, ApiError, Code};
+use crate::wire::{
+    AddRequest,
+    job_fields::{Allowed, JobField},
+};
 
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 /// Begins each text of a sequence (RFC 7464).
 const RECORD_SEPARATOR: u8 = 0x1e;
 
-/// Reads the JSON objects of a text, one after the other. Skips commas, line breaks, the brackets of a list
-/// and code fences between them.
-pub(crate) struct ObjectReader<R> {
+/// Reads the JSON objects of a text, one after the other. Skips commas, line breaks and the brackets of a list.
+pub(super) struct ObjectReader<R> {
     source: R,
     /// The text read so far; everything before `taken` is processed.
     text: Vec<u8>,
@@ -28,64 +31,36 @@ pub(crate) struct ObjectReader<R> {
     in_line: u64,
     /// The line in which the surrounding list begins.
     list: Option<u64>,
-    /// The number of lines before the jobs.
-    skipped_lines: u64,
-    /// Whether a code fence has come since the last job.
-    is_after_fence: bool,
-}
-
-/// Finds the end of a value.
-#[derive(Default)]
-struct ValueScanner {
-    /// How many bytes it has checked.
-    looked: usize,
-    depth: usize,
-    is_in_string: bool,
-    is_escaped: bool,
+    options: FileOptions,
 }
 
 impl<R: BufRead> ObjectReader<R> {
-    pub(super) fn new(source: R) -> Self {
-        Self {
-            source,
-            text: Vec::new(),
-            taken: 0,
-            line: 1,
-            in_line: 0,
-            list: None,
-            skipped_lines: 0,
-            is_after_fence: false,
-        }
-    }
-
-    /// Skips this many lines at the beginning.
-    pub(super) fn after_line(self, skipped_lines: u64) -> Self {
-        Self { skipped_lines, ..self }
+    pub(super) fn new(source: R, options: &FileOptions) -> Self {
+        let options = options.clone();
+        Self { source, text: Vec::new(), taken: 0, line: 1, in_line: 0, list: None, options }
     }
 
     /// Returns the next job; `None` at the end.
     pub(super) fn next(&mut self) -> Result<Option<ParsedJob>, ImportError> {
         if !self.reach_value()? {
-            return match self.list {
-                None => Ok(None),
-                Some(line) => {
-                    let reason = "the list that begins here has no end: the file is cut off";
-                    Err(ImportError::Bad { line, reason: reason.to_owned() })
-                }
-            };
+            let reason = "the list that begins here has no end: the file is cut off";
+            return self.list.map_or(Ok(None), |line| Err(ImportError::at(line, reason)));
         }
-        if std::mem::take(&mut self.is_after_fence) && self.text[self.taken] != b'{' {
-            let reason =
-                "follows a code fence, and isn't a JSON object: remove this text".to_owned();
-            return Err(ImportError::Bad { line: self.line, reason });
-        }
-        let end = self.end_of_value()?;
-        let value = self.text[self.taken..end].trim_ascii_end();
-        let job = AddRequest::parse(value).map_err(|error| self.error(value, error))?;
-        let bytes = value.len();
+        let bytes = self.length_of_value()?;
+        let value = &self.text[self.taken..][..bytes];
+        let is_object = value.starts_with(b"{");
+        let job = match self.options.payload_only {
+            true if is_object => job_with_payload(value).map_err(|error| error.error),
+            _ if is_object => {
+                AddRequest::parse(value).map_err(|it| format!("{} {IF_DATA}", it.error))
+            }
+            _ => Err("is no JSON object".to_owned()),
+        };
+        let job = job.map_err(|reason| ImportError::at(self.line, reason))?;
+
         self.in_line += 1;
         let found = ParsedJob { line: self.line, in_line: self.in_line, bytes, job };
-        self.take(end - self.taken);
+        self.take(bytes);
         Ok(Some(found))
     }
 
@@ -98,7 +73,7 @@ impl<R: BufRead> ObjectReader<R> {
             }
             let passed = match &self.text[self.taken..] {
                 [] => return Ok(false),
-                _ if self.line <= self.skipped_lines => 1,
+                _ if self.options.skips(self.line) => 1,
                 // Joined files can have a byte order mark in the middle.
                 rest if rest.starts_with(BYTE_ORDER_MARK) => BYTE_ORDER_MARK.len(),
                 [b' ' | b'\t' | b'\r' | b'\n' | b',' | RECORD_SEPARATOR, ..] => 1,
@@ -107,40 +82,30 @@ impl<R: BufRead> ObjectReader<R> {
                     1
                 }
                 [b']', ..] if self.list.take().is_some() => 1,
-                [b'`' | b'~', ..] => {
-                    let end = self.end_of_value()?;
-                    if !is_fence(&String::from_utf8_lossy(&self.text[self.taken..end])) {
-                        return Ok(true);
-                    }
-                    self.is_after_fence = true;
-                    end - self.taken
-                }
                 _ => return Ok(true),
             };
             self.take(passed);
         }
     }
 
-    /// Returns the end of the value that begins at `taken`.
-    fn end_of_value(&mut self) -> Result<usize, ImportError> {
-        let mut extent = ValueScanner::default();
+    /// Reads on until the value that begins at `taken` is complete.
+    fn length_of_value(&mut self) -> Result<usize, ImportError> {
         loop {
             let rest = &self.text[self.taken..];
-            if let Some(length) = extent.end_in(rest) {
-                return Ok(self.taken + length);
+            let mut values = serde_json::Deserializer::from_slice(rest).into_iter::<IgnoredAny>();
+            let Some(Err(error)) = values.next() else { return Ok(values.byte_offset()) };
+            // serde takes a number that ends too early, such as `1.`, for an invalid one.
+            let may_go_on =
+                error.is_eof() || matches!(rest.last(), Some(b'-' | b'+' | b'.' | b'e' | b'E'));
+            let is_too_long = rest.len() > JOB_BYTES_MAX;
+            if is_too_long && error.is_eof() {
+                return Err(ImportError::at(
+                    self.line,
+                    format!("is longer than {JOB_BYTES_MAX} bytes"),
+                ));
             }
-            if rest.len() > JOB_BYTES_MAX {
-                // An object that isn't closed swallows those that follow.
-                let error = serde_json::from_slice::<IgnoredAny>(rest).err();
-                let misspelt = error.filter(|error| !error.is_eof());
-                let reason = match misspelt {
-                    Some(error) => misspelling(&error, self.line),
-                    None => format!("is longer than {JOB_BYTES_MAX} bytes"),
-                };
-                return Err(ImportError::Bad { line: self.line, reason });
-            }
-            if !self.read_on()? {
-                return Ok(self.text.len());
+            if !may_go_on || is_too_long || !self.read_on()? {
+                return Err(ImportError::at(self.line, misspelling(&error, self.line)));
             }
         }
     }
@@ -149,7 +114,8 @@ impl<R: BufRead> ObjectReader<R> {
     fn read_on(&mut self) -> Result<bool, ImportError> {
         self.text.drain(..self.taken);
         self.taken = 0;
-        let piece = self.source.fill_buf().map_err(|error| ImportError::of_io(self.line, error))?;
+        let piece =
+            self.source.fill_buf().map_err(|error| ImportError::of_io(self.line, &error))?;
         let length = piece.len();
         self.text.extend_from_slice(piece);
         self.source.consume(length);
@@ -164,16 +130,20 @@ impl<R: BufRead> ObjectReader<R> {
         }
         self.taken += length;
     }
+}
 
-    fn error(&self, value: &[u8], error: ApiError) -> ImportError {
-        let is_json = error.code != Code::InvalidJson;
-        let misspelt = serde_json::from_slice::<IgnoredAny>(value).err().filter(|_| !is_json);
-        let reason = match misspelt {
-            Some(error) => misspelling(&error, self.line),
-            None => error.error,
-        };
-        ImportError::Bad { line: self.line, reason }
-    }
+/// Returns a note if the first object mixes data with fields of a job, which leave its payload.
+pub(super) fn note_on_fields(beginning: &str) -> Option<String> {
+    let mut first =
+        serde_json::Deserializer::from_str(beginning.trim_start().trim_start_matches('['));
+    let object = Map::deserialize(&mut first).ok()?;
+    let is_of_job =
+        |key: &&str| JobField::named(key).is_some_and(|it| it.allowed == Allowed::Always);
+    let of_job: Vec<&str> = object.keys().map(String::as_str).filter(is_of_job).collect();
+    let is_mixed = (1..object.len()).contains(&of_job.len()) && !of_job.contains(&"payload");
+    is_mixed.then(|| {
+        format!("the job fields `{}` aren't part of the payload. {IF_DATA}", of_job.join("`, `"))
+    })
 }
 
 /// Describes the syntax error of a value that begins in this line, and its position.
@@ -192,36 +162,15 @@ fn misspelling(error: &serde_json::Error, first_line: u64) -> String {
     }
 }
 
-impl ValueScanner {
-    /// Returns the length of the value at the start of `text`, once it is complete. `text` grows with each
-    /// call.
-    fn end_in(&mut self, text: &[u8]) -> Option<usize> {
-        for (position, byte) in text.iter().enumerate().skip(self.looked) {
-            match byte {
-                // A line break can't be in a string, so the string wasn't closed.
-                b'\n' if self.is_in_string || self.depth == 0 => return Some(position),
-                _ if self.is_escaped => self.is_escaped = false,
-                b'\\' => self.is_escaped = self.is_in_string,
-                b'"' => self.is_in_string = !self.is_in_string,
-                _ if self.is_in_string => {}
-                b'{' | b'[' => self.depth += 1,
-                b'}' | b']' if self.depth <= 1 => return Some(position + 1),
-                b'}' | b']' => self.depth -= 1,
-                _ => {}
-            }
-        }
-        self.looked = text.len();
-        None
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::io::{self, Read as _};
+
     use super::*;
 
     /// The position and the payload of each job, and the error that ends them.
     fn read(text: &str) -> (Vec<(u64, u64, String)>, Option<String>) {
-        let mut objects = ObjectReader::new(text.as_bytes());
+        let mut objects = ObjectReader::new(text.as_bytes(), &FileOptions::default());
         let mut found = Vec::new();
         loop {
             match objects.next() {
@@ -260,15 +209,32 @@ mod tests {
     }
 
     #[test]
+    fn an_object_may_arrive_in_pieces_of_any_size() {
+        let object = r#"{"a":[-1.5e+3,2E-1,true,null],"b":"\u00e9\ud83d\ude00\"é"}"#;
+        for size in 1..object.len() {
+            let source = io::BufReader::with_capacity(size, object.as_bytes());
+            let found = ObjectReader::new(source, &FileOptions::default()).next().unwrap().unwrap();
+            assert_eq!(found.job.payload.unwrap().get(), object);
+        }
+    }
+
+    #[test]
+    fn a_line_without_an_end_is_refused_before_it_fills_the_memory() {
+        let endless = io::BufReader::with_capacity(1 << 16, b"{\"".chain(io::repeat(b'x')));
+        let error = ObjectReader::new(endless, &FileOptions::default()).next().err().unwrap();
+        assert!(error.to_string().contains("is longer than"), "{error}");
+    }
+
+    #[test]
     fn an_error_names_its_position() {
         for (text, before, expected) in [
             ("{}\n{\"a\": }\n", 1, "line 2: is not JSON: expected value, at column 7"),
             ("{\n \"a\": 1\n \"b\": 2\n}\n", 0, "line 1: the object that begins here is not JSON"),
             ("{}\n{\"a\": 1\n{}\n", 1, "line 2: the object that begins here is not JSON"),
-            ("{}\n{\"a\": \"x\n{}\n", 1, "line 2: is not JSON: EOF while parsing a string"),
-            ("{}\n7\n", 1, "line 2: `body` must be a JSON object"),
+            ("{}\n{\"a\": \"x\n{}\n", 1, "line 2: is not JSON: control character"),
+            ("{}\n7\n", 1, "line 2: is no JSON object"),
             ("{}\nhello\n", 1, "line 2: is not JSON: expected value, at column 1"),
-            ("[{}, [{}]]", 1, "line 1: `body` must be a JSON object"),
+            ("[{}, [{}]]", 1, "line 1: is no JSON object"),
             ("\n[{},\n{}", 2, "line 2: the list that begins here has no end"),
             ("{} ]", 1, "line 1: is not JSON"),
             ("{\"priority\": 101}", 0, "line 1: `priority` must be"),

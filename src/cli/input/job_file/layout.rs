@@ -1,284 +1,201 @@
-//! Finds the layout of a table: its delimiter, its header and the type of each column.
-//!
-//! The layout is decided once, so that a continued import reads the file in the same way: from the first rows,
-//! and the types of the columns from all rows if the file can be read twice.
+//! Finds a table's separator, titles and header in its first rows. If two readings are plausible, it names both.
 
-use std::io::BufRead;
+use std::{cmp::Reverse, iter};
 
 use super::{
-    cells::{Column, TypeCounts, visible},
-    error::ImportError,
-    fence::Fence,
-    rows::{Row, RowReader},
-    titles::{Titles, data_in},
+    error::{ImportError, visible},
+    input::Input,
+    options::{FileOptions, flag_value},
+    rows::{Row, RowReader, SEPARATORS},
 };
 
-/// The delimiters that programs use.
-const DELIMITERS: &[u8] = b",;\t|";
-/// How many rows are examined.
-const ROWS_MAX: usize = 1000;
-/// How to add a list that has no header.
+/// The most lines of text above a header.
+pub(super) const TITLES_MAX: usize = 10;
 pub(super) const ONE_PER_LINE: &str =
-    "To add one job per line, run: jq -Rc '{payload: .}' FILE | queue add QUEUE --file -";
+    "To add one job per line, run: queue add QUEUE --file FILE --read-as lines";
+/// How people and programs write a missing value.
+const MISSING: [&str; 9] = ["", "-", "?", "n/a", "#n/a", "na", "nan", "null", "none"];
 
-/// A table's layout.
-#[derive(Debug)]
-pub(super) struct CsvLayout {
-    /// The byte between cells.
-    pub(super) delimiter: u8,
-    /// The code fence around the table.
-    pub(super) fence: Option<Fence>,
-    /// The line of the header, from 1.
-    pub(super) header: u64,
-    /// The columns, in order.
-    pub(super) columns: Vec<Column>,
-    /// Whether it has rows below the header.
-    pub(super) has_rows: bool,
-    /// Whether a line names the delimiter.
-    is_declared: bool,
-    /// The rows above the header.
-    titles: Vec<Row>,
+/// The first rows of a table, split at one separator.
+pub(super) struct Layout {
+    pub(super) separator: char,
+    pub(super) titles: Vec<Row>,
+    pub(super) header: Row,
+    pub(super) rows: Vec<Row>,
 }
 
-impl CsvLayout {
-    /// Finds the layout of a table with this beginning; `is_whole` if that is the whole table.
-    pub(super) fn of(beginning: &str, is_whole: bool) -> Result<Self, ImportError> {
-        let fence = Fence::opening(beginning);
-        let named = named_delimiter(&beginning[fence.map_or(0, |fence| fence.end)..]);
-        let (delimiter, rows) = match named {
-            Some(delimiter) => (delimiter, first_rows(beginning, delimiter, fence, is_whole)?),
-            None => delimiter_of(beginning, fence, is_whole)?,
-        };
-        let skipped = fence.map_or(0, |fence| fence.line) + u64::from(named.is_some());
-        let mut titles: Vec<Row> = rows.into_iter().filter(|row| row.line > skipped).collect();
-        let found = Titles::of(&titles);
-        if named.is_none() {
-            found.check(&titles, delimiter)?;
-        }
-        let rows = titles.split_off(found.count);
-        let (header, rows) = header_of(&rows, named.is_some())?;
-        let columns = header.cells.iter().enumerate().map(|(position, name)| {
-            let mut cells = TypeCounts::default();
-            let given = rows.iter().filter_map(|row| Some((row.cells.get(position)?, row.line)));
-            given.for_each(|(cell, line)| cells.observe(cell, line, delimiter));
-            Column::new(name, &cells)
-        });
-        let mut columns: Vec<Column> = columns.collect();
-        Column::find_fields_beside_payload(&mut columns);
-        let problem = Column::conflict(&columns);
-        if let Some(reason) = problem {
-            return Err(ImportError::Bad { line: header.line, reason });
-        }
-        let (has_rows, is_declared) = (!rows.is_empty(), named.is_some());
-        Ok(Self { delimiter, fence, header: header.line, columns, has_rows, is_declared, titles })
-    }
+impl Layout {
+    /// Returns `None` if the text has no rows.
+    pub(super) fn of(input: &Input, options: &FileOptions) -> Result<Option<Self>, ImportError> {
+        let split_at = |separator| Self::split_at(separator, input, options);
+        let candidates = SEPARATORS.into_iter().filter(|_| options.separator.is_none());
+        let mut tables: Vec<Self> = candidates.filter_map(|it| split_at(it).ok()?).collect();
+        tables.retain(|table| table.header.cells.len() > 1);
+        tables.sort_by_key(|table| Reverse(table.fit()));
 
-    /// Whether it has rows below the header, and several columns or a line `sep=`, which no other text has.
-    pub(super) fn is_evident(&self) -> bool {
-        (self.columns.len() > 1 || self.is_declared) && self.has_rows
-    }
-
-    /// Names each line that isn't a job, and says what becomes of the columns.
-    pub(super) fn notes(&self) -> impl Iterator<Item = String> {
-        let titles = self.titles.iter().map(|row| {
-            format!("line {} is skipped as a title: `{}`", row.line, visible(&row.cells.concat()))
-        });
-        let groups = [(false, "payload fields"), (true, "job fields")];
-        let groups = groups.into_iter().filter_map(|(is_of_job, what)| {
-            let names: Vec<_> =
-                self.columns.iter().filter_map(|it| it.name_if(is_of_job)).collect();
-            (!names.is_empty()).then(|| format!("the {what} `{}`", names.join("`, `")))
-        });
-        let groups = groups.collect::<Vec<_>>().join(", and ");
-        titles.chain([format!("line {} is the header, with {groups}", self.header)])
-    }
-
-    /// Reads the whole table to find the types of its columns.
-    pub(super) fn scan_all(&mut self, table: impl BufRead) -> Result<(), ImportError> {
-        let mut rows = RowReader::new(table, self.delimiter, self.fence);
-        let mut columns = vec![TypeCounts::default(); self.columns.len()];
-        while let Some(row) = rows.next()? {
-            if row.line > self.header {
-                let cells = columns.iter_mut().zip(&row.cells);
-                cells.for_each(|(column, cell)| column.observe(cell, row.line, self.delimiter));
-            }
-        }
-        let columns = self.columns.iter_mut().zip(columns);
-        columns.for_each(|(column, cells)| column.set_kind(&cells));
-        rows.check_end()
-    }
-}
-
-/// Reads `sep=;` in the first line, as Excel does.
-fn named_delimiter(beginning: &str) -> Option<u8> {
-    let line = beginning.trim_start_matches('\u{feff}').lines().next()?.trim_matches(['"', ' ']);
-    match line.strip_prefix("sep=")?.as_bytes() {
-        [] => Some(b'\t'),
-        [delimiter, ..] => Some(*delimiter),
-    }
-}
-
-/// Finds the delimiter that splits the most rows into the same number of cells.
-fn delimiter_of(
-    beginning: &str,
-    fence: Option<Fence>,
-    is_whole: bool,
-) -> Result<(u8, Vec<Row>), ImportError> {
-    let mut problem = None;
-    let mut readings = Vec::new();
-    for delimiter in DELIMITERS {
-        match first_rows(beginning, *delimiter, fence, is_whole) {
-            Ok(rows) => readings.push((Titles::of(&rows).count, *delimiter, rows)),
-            Err(error) => problem = problem.or(Some(error)),
-        }
-    }
-    let tables = readings.iter().filter(|(titles, _, rows)| fit(&rows[*titles..], false).is_some());
-    let fewest = tables.map(|(titles, ..)| *titles).min();
-    let found = readings.into_iter().map(|(titles, delimiter, rows)| {
-        (fit(&rows[titles..], Some(titles) == fewest), delimiter, rows)
-    });
-    let found: Vec<_> = found.collect();
-    let most = found.iter().map(|(alike, ..)| *alike).max().flatten();
-    let is_ambiguous =
-        most.is_some() && found.iter().filter(|(alike, ..)| *alike == most).count() > 1;
-    if is_ambiguous {
-        let candidates = found.iter().filter(|(alike, ..)| *alike == most);
-        let names: Vec<String> = candidates.map(|(_, delimiter, _)| name_of(*delimiter)).collect();
-        let reason = format!(
-            "cells could be separated by {}: name the delimiter in a line above the table, such as `sep=;`",
-            names.join(" or ")
-        );
-        return Err(ImportError::Bad { line: 1, reason });
-    }
-    let best = found.into_iter().find(|(alike, ..)| *alike == most);
-    match (best, problem) {
-        (Some((_, delimiter, rows)), None) => Ok((delimiter, rows)),
-        (Some((alike, delimiter, rows)), Some(_)) if alike.is_some() => Ok((delimiter, rows)),
-        (_, Some(problem)) => Err(problem),
-        (None, None) => Ok((b',', vec![])),
-    }
-}
-
-fn name_of(delimiter: u8) -> String {
-    match delimiter {
-        b'\t' => "tabs".to_owned(),
-        other => format!("`{}`", char::from(other)),
-    }
-}
-
-/// How well a delimiter splits a header and its rows, `None` if into one column: whether they have the fewest titles and all the
-/// same width, and how many have the most common width.
-fn fit(rows: &[Row], has_fewest_titles: bool) -> Option<(bool, usize)> {
-    let width = rows.first().map(|header| header.cells.len()).filter(|width| *width > 1)?;
-    let of_width = |width| rows.iter().filter(|row| row.cells.len() == width).count();
-    let widths = rows.iter().map(|row| row.cells.len()).filter(|width| *width > 1);
-    let is_regular = rows.len() > 1 && of_width(width) == rows.len();
-    Some((is_regular && has_fewest_titles, widths.map(of_width).max()?))
-}
-
-/// Returns the first rows, without the last one if it may be cut off.
-fn first_rows(
-    beginning: &str,
-    delimiter: u8,
-    fence: Option<Fence>,
-    is_whole: bool,
-) -> Result<Vec<Row>, ImportError> {
-    let mut rows = RowReader::new(beginning.as_bytes(), delimiter, fence);
-    let mut read = Vec::new();
-    while read.len() < ROWS_MAX {
-        match rows.next() {
-            Ok(Some(row)) => read.push(row),
-            Ok(None) => {
-                if !is_whole {
-                    read.pop();
-                }
-                break;
-            }
-            Err(_) if !is_whole && !read.is_empty() => break,
-            Err(problem) => return Err(problem),
-        }
-    }
-    Ok(read)
-}
-
-/// Checks the header, which is the first row, against the rows below it. Below `sep=`, it may resemble them.
-fn header_of(rows: &[Row], is_declared: bool) -> Result<(&Row, &[Row]), ImportError> {
-    let Some((header, below)) = rows.split_first() else {
-        let reason = "found no jobs: the table has no header with column names".to_owned();
-        return Err(ImportError::Bad { line: 1, reason });
-    };
-    let bad = |line, reason| Err(ImportError::Bad { line, reason });
-    if let Some(cell) = data_in(header, below.first().filter(|_| !is_declared)) {
-        let reason = format!(
-            "`{cell}` isn't a column name: the first row has to name all columns, such as `queue,to,amount`. If it does, rename this one. {ONE_PER_LINE}"
-        );
-        return bad(header.line, reason);
-    }
-    let is_named =
-        |position: usize| header.cells.get(position).is_some_and(|name| !name.is_empty());
-    for row in below {
-        if let Some(position) = (0..row.cells.len())
-            .find(|position| !row.cells[*position].is_empty() && !is_named(*position))
+        if let [one, other, ..] = &tables[..]
+            && one.fit() == other.fit()
         {
-            let reason = unnamed(position, &row.cells[position], header.line);
-            return bad(row.line, reason);
+            let flags = [one, other].map(|table| separator_flag(table.separator)).join(" or ");
+            return Err(ImportError::at(
+                one.header.line,
+                format!("two separators fit: add {flags}"),
+            ));
         }
+        split_at(tables.first().map(|table| table.separator).or(options.separator).unwrap_or(','))
     }
-    Ok((header, below))
+
+    fn split_at(
+        separator: char,
+        input: &Input,
+        options: &FileOptions,
+    ) -> Result<Option<Self>, ImportError> {
+        let mut reader = RowReader::new(input.beginning.as_bytes(), separator, options);
+        let Some(first) = reader.next()? else { return Ok(None) };
+        // The check of the whole table reports an error in a later row.
+        let others = iter::from_fn(|| reader.next().ok()?).take(100);
+        let mut titles: Vec<Row> = iter::once(first).chain(others).collect();
+
+        let kept = titles.iter().position(|row| options.keeps(row.line));
+        let mut rows = titles.split_off(count_titles(&titles).min(kept.unwrap_or(usize::MAX)));
+        let header = rows.remove(0);
+        Ok(Some(Self { separator, titles, header, rows }))
+    }
+
+    /// How well the separator fits: the rows of the header's width, whether the first is one, and how few titles it leaves.
+    fn fit(&self) -> (usize, bool, Reverse<usize>) {
+        let fits = |row: &Row| row.cells.len() == self.header.cells.len();
+        let fitting = self.titles.iter().chain(&self.rows).filter(|row| fits(row)).count();
+        (fitting, self.rows.first().is_some_and(fits), Reverse(self.titles.len()))
+    }
+
+    /// Fails unless the header is the only line that can be the header.
+    pub(super) fn check_header(&self) -> Result<(), ImportError> {
+        let line = self.header.line;
+        if let Some(title) = self.titles.first().filter(|title| self.may_be_header(title)) {
+            let other = separator_flag(if self.separator == ',' { ';' } else { ',' });
+            let reason = format!(
+                "`{}` could be a title, or the header. If it is a title, add `--skip {}`. If it is the header, name every \
+                 column, or add {other} for a single column",
+                visible(&title.text),
+                flag_value(1..=line - 1)
+            );
+            return Err(ImportError::at(title.line, reason));
+        }
+        if let Some(other) = self.other_header() {
+            let reason = format!(
+                "could be the header, instead of line {line}. If it is, add `--skip {}`. If it is a job, add `--keep {line}`. To \
+                 leave it out, add `--skip {}`",
+                flag_value(1..=other.line - 1),
+                other.line
+            );
+            return Err(ImportError::at(other.line, reason));
+        }
+        if let [name] = &self.header.cells[..]
+            && let Some(other) =
+                name.chars().find(|it| self.separator == '\t' && SEPARATORS.contains(it))
+        {
+            let flag = separator_flag(other);
+            let reason = format!("has no tab. Add {flag}, or `--keep {line}` for a single column");
+            return Err(ImportError::at(line, reason));
+        }
+        if let Some(cell) = self.data_in_header() {
+            let reason = format!(
+                "`{}` looks like data, but a table begins with the names of its columns. Add a header, or `--keep {line}` if \
+                 this is one. {ONE_PER_LINE}",
+                visible(cell)
+            );
+            return Err(ImportError::at(line, reason));
+        }
+        Ok(())
+    }
+
+    /// A title directly above the header could name a single column, or the first of two.
+    fn may_be_header(&self, title: &Row) -> bool {
+        let Self { titles, header, rows, separator } = self;
+        let is_set_off = header.follows_gap || is_comment(title);
+        let is_name = title.words() == 1 && title.text.starts_with(char::is_lowercase);
+        let is_prose = header.text.contains(&format!("{separator} ")) && title.cells.len() == 1;
+        let is_weak = is_name || is_prose || title.words() < 3 && header.filled().count() == 2;
+        titles.len() > TITLES_MAX || !is_set_off && is_weak && !stands_out(header, rows)
+    }
+
+    /// A row of names that is set off from the header, or stands out from the rows below it.
+    fn other_header(&self) -> Option<&Row> {
+        self.rows.iter().enumerate().take(TITLES_MAX).find_map(|(index, row)| {
+            let below = &self.rows[index + 1..];
+            let has_own_gap = row.follows_gap && below.first().is_some_and(|it| !it.follows_gap);
+            let is_set_off = index == 0 && (has_own_gap || is_comment(&self.header));
+            let is_other = is_set_off || (index == 0 || has_own_gap) && stands_out(row, below);
+            (is_other && !row.filled().any(is_value)).then_some(row)
+        })
+    }
+
+    /// A name that is a value, or has the form of the cell below it. Years and dates may be names.
+    fn data_in_header(&self) -> Option<&str> {
+        let shape =
+            |cell: &str| cell.replace(char::is_alphabetic, "a").replace(char::is_numeric, "1");
+        let is_period =
+            |cell: &str| cell.split(['-', '/', '.']).any(|it| matches!(it.parse(), Ok(1900..2100)));
+        let periods = self.header.filled().filter(|name| is_period(name)).count();
+        self.header.cells.iter().enumerate().find_map(|(position, name)| {
+            let below = self.rows.first().and_then(|row| row.cells.get(position));
+            let below = below.map_or("", String::as_str);
+            let extension = name.rfind('.').filter(|_| position == 0).map(|dot| &name[dot..]);
+            let is_alike = extension.is_some_and(|it| it.len() > 1 && below.ends_with(it))
+                || name.matches(char::is_numeric).count() > 2 && shape(name) == shape(below);
+            let is_data = match (is_period(name), periods) {
+                (false, _) => is_alike || is_value(name),
+                (true, 1) => is_alike,
+                (true, _) => is_period(below),
+            };
+            is_data.then_some(name.as_str())
+        })
+    }
 }
 
-/// Returns the error for a cell in a column without a name.
-pub(super) fn unnamed(position: usize, cell: &str, header: u64) -> String {
-    format!(
-        "`{cell}` is in column {}, which has no name in line {header}: add the name there. If the cell contains a \
-         delimiter, put the cell in quotes; if line {header} is a title, remove it",
-        position + 1
-    )
+/// A title is the only text in its row, above at least two rows of one width. Above a single column, it must be set off.
+fn count_titles(rows: &[Row]) -> usize {
+    let heads_index = |row: &Row| matches!(&row.cells[..], [first, _] if first.is_empty());
+    let is_title = |[row, next]: &&[Row; 2]| {
+        row.filled().count() == 1 && (next.follows_gap || !heads_index(row) || heads_index(next))
+    };
+    let count = rows.array_windows().take_while(is_title).count();
+    let header = &rows[count];
+    let has_width = |row: &Row| row.cells.len() == header.cells.len();
+    let is_above_table =
+        header.follows_gap && count < 2 || rows[count + 1..].iter().take(1).any(has_width);
+    match rows {
+        _ if header.filled().count() > 1 && (count == 0 || is_above_table) => count,
+        [title, name, cells @ ..] if name.follows_gap && !name.filled().any(is_value) => {
+            usize::from(title.words() > 2 && name.words() == 1 || stands_out(name, cells))
+        }
+        _ => rows.array_windows().take_while(|[row, _]| is_comment(row)).count(),
+    }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+fn is_comment(row: &Row) -> bool {
+    row.text.starts_with("# ")
+}
 
-    fn layout(text: &str) -> Result<(char, u64, Vec<String>), String> {
-        let layout = CsvLayout::of(text, true).map_err(|problem| problem.to_string())?;
-        let names = layout.columns.iter().map(|column| column.name().to_owned()).collect();
-        Ok((char::from(layout.delimiter), layout.header, names))
-    }
+/// Whether a row has a name above a column of values.
+fn stands_out(row: &Row, below: &[Row]) -> bool {
+    row.cells.iter().enumerate().any(|(position, name)| {
+        let cells = below.iter().filter_map(|row| row.cells.get(position));
+        let mut cells = cells.filter(|cell| !cell.is_empty()).peekable();
+        let is_missing = MISSING.iter().any(|it| it.eq_ignore_ascii_case(name));
+        let is_name = !is_missing && !is_value(name) && !name.contains(char::is_numeric);
+        is_name && cells.peek().is_some() && cells.all(|it| is_value(it))
+    })
+}
 
-    #[test]
-    fn the_delimiter_and_the_header_are_found() {
-        for (text, delimiter, header) in [
-            ("queue,to\nmail,a\n", ',', 1),
-            ("queue;to\nmail;a, b\nmail;\"1,5\"\n", ';', 1),
-            ("queue\tto\nmail\ta; b, c\n", '\t', 1),
-            ("\nJobs of May\n\nqueue,to\nmail,a\n", ',', 4),
-            ("Jobs of May;;\n;;\nqueue;to;\nmail;a;\n", ';', 3),
-            ("sep=;\nqueue;to\n\"a,b\";1,5\n", ';', 2),
-        ] {
-            let found = layout(text).unwrap();
-            assert_eq!((found.0, found.1), (delimiter, header), "{text}");
-            assert_eq!(found.2[..2], ["queue", "to"], "{text}");
-        }
-        assert_eq!(layout("to\na\nb\n").unwrap(), (',', 1, vec!["to".to_owned()]));
-    }
+/// Whether a cell is a number, a date, an address, a path, JSON or a literal of SQL.
+fn is_value(cell: &str) -> bool {
+    let is_number = cell.contains(char::is_numeric) && !cell.contains(char::is_alphabetic);
+    let is_address = cell.contains("://") || cell.find('@').is_some_and(|at| at > 0);
+    is_number || is_address || cell.trim_start_matches('.').starts_with(['/', '{', '\''])
+}
 
-    #[test]
-    fn what_can_be_read_in_two_ways_is_refused() {
-        for (text, expected) in [
-            ("a;b,c\n1;2,3\n", "line 1: cells could be separated by `,` or `;`"),
-            (
-                "mail,anna@example.com\nmail,bo@example.com\n",
-                "line 1: `anna@example.com` isn't a column name",
-            ),
-            ("a,b\n1,2,3\n1,2,3\n", "line 2: `3` is in column 3, which has no name in line 1"),
-            ("a,,c\n1,2,3\n", "line 2: `2` is in column 2"),
-            ("a,b,a\n1,2,3\n", "line 1: two columns are named `a`"),
-            ("to,payload\n1,2\n", "line 1: `to` can't be used with `payload`"),
-            ("a,b\n1,\"2\n", "line 2: this cell begins with a quote"),
-        ] {
-            let problem = layout(text).expect_err(text);
-            assert!(problem.starts_with(expected), "{text}: {problem}");
-        }
-    }
+fn separator_flag(separator: char) -> String {
+    format!("`--separator '{}'`", separator.escape_default())
 }

@@ -1,209 +1,207 @@
-//! Reads the rows of a table (RFC 4180, with any delimiter), each with the line in which it begins.
+//! Splits a text into rows and cells.
 //!
-//! There is no library for this because job ids contain line numbers, an unclosed quote has to be an error
-//! instead of a cell with the rest of the file, and no row may fill the memory.
+//! The `csv` crate can't do this: it accepts an unclosed quote and text after a closing one, and doesn't say which cells were
+//! quoted. The checks depend on both.
 
-use std::{io::BufRead, mem};
+use std::io::BufRead;
 
-use super::{error::ImportError, fence::Fence, parsed_job::JOB_BYTES_MAX};
+use super::{
+    error::ImportError,
+    options::{FileFormat, FileOptions},
+    parsed_job::JOB_BYTES_MAX,
+};
+
+/// The separators that programs use.
+pub(super) const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
+pub(super) const IF_UNQUOTED: &str = "If quotes are text in this file, add `--read-as unquoted`, or `--read-as copy` for PostgreSQL's COPY";
 
 /// A row that isn't empty.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Row {
     /// The line in which it begins, from 1.
     pub(super) line: u64,
-    /// The length of its text.
-    pub(super) bytes: usize,
+    /// Its lines, each with its line end.
+    pub(super) text: String,
     /// Its cells, without surrounding spaces unless those are in quotes.
     pub(super) cells: Vec<String>,
-    /// Whether a space comes before a cell.
-    pub(super) has_spaces: bool,
+    /// The positions of the cells that were in quotes.
+    pub(super) quoted: Vec<usize>,
+    /// Whether an empty row comes before it.
+    pub(super) follows_gap: bool,
 }
 
-/// Reads the rows. Skips empty rows and rows with only empty cells.
+impl Row {
+    /// The cells that aren't empty.
+    pub(super) fn filled(&self) -> impl Iterator<Item = &str> {
+        self.cells.iter().map(String::as_str).filter(|cell| !cell.is_empty())
+    }
+
+    /// Whether it is a line of a table that is drawn for people.
+    pub(super) fn is_ruler(&self) -> bool {
+        let is_stroke =
+            |it| matches!(it, '\0'..=' ' | '-' | '=' | '+' | ':' | '|' | ',' | ';' | '─'..='╿');
+        let has_run = ["--", "==", "──", ":-", "|-|"].iter().any(|run| self.text.contains(run));
+        has_run && self.text.chars().all(is_stroke)
+    }
+
+    pub(super) fn last_line(&self) -> u64 {
+        let text = self.text.trim_end_matches(['\r', '\n']).replace("\r\n", "\n");
+        self.line + text.matches(['\r', '\n']).count() as u64
+    }
+
+    pub(super) fn words(&self) -> usize {
+        self.filled().flat_map(str::split_whitespace).count()
+    }
+}
+
+/// Reads the rows, except empty and skipped ones.
 pub(super) struct RowReader<R> {
     source: R,
-    delimiter: u8,
-    /// The line of the next byte.
-    line: u64,
-    /// Whether the previous byte was a carriage return: a line feed after it doesn't end another line.
-    is_after_return: bool,
-    /// The code fence around the table, and the line that has closed it.
-    fence: Option<Fence>,
-    closed_in: Option<u64>,
-    /// Whether the last row has a cell in quotes.
-    has_quotes: bool,
-}
-
-/// The position within a cell.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum CellParseState {
-    Start,
-    Plain,
-    Quoted,
-    /// After a quote inside quotes: it closes them, or a second quote makes it part of the text.
-    Quote,
+    separator: char,
+    options: FileOptions,
+    /// The number of lines that have been read.
+    lines: u64,
 }
 
 impl<R: BufRead> RowReader<R> {
-    pub(super) fn new(source: R, delimiter: u8, fence: Option<Fence>) -> Self {
-        Self {
-            source,
-            delimiter,
-            line: 1,
-            is_after_return: false,
-            fence,
-            closed_in: None,
-            has_quotes: false,
-        }
+    pub(super) fn new(source: R, separator: char, options: &FileOptions) -> Self {
+        Self { source, separator, options: options.clone(), lines: 0 }
     }
 
-    /// Returns the next row; `None` at the end of the text, or of its fence.
+    /// Returns the next row; `None` at the end.
     pub(super) fn next(&mut self) -> Result<Option<Row>, ImportError> {
-        while let Some(row) = self.any_row()? {
-            if let Some(fence) = self.fence {
-                if row.line <= fence.line {
-                    continue;
-                }
-                if !self.has_quotes && matches!(&row.cells[..], [cell] if fence.is_closed_by(cell))
-                {
-                    self.closed_in = Some(row.line);
-                    break;
-                }
+        let mut follows_gap = false;
+        loop {
+            let mut row = Row { line: self.lines + 1, follows_gap, ..Row::default() };
+            if !self.read_line(&mut row)? {
+                return Ok(None);
             }
-            if row.cells.iter().any(|cell| !cell.is_empty()) {
-                return Ok(Some(row));
-            }
-        }
-        Ok(None)
-    }
-
-    /// Fails if text follows the fence. It may be prose or further rows.
-    pub(super) fn check_end(&mut self) -> Result<(), ImportError> {
-        let Some(closed_in) = self.closed_in.take() else { return Ok(()) };
-        self.fence = None;
-        let Some(row) = self.next()? else { return Ok(()) };
-        let reason = format!(
-            "follows the end of the code fence in line {closed_in}: remove this text, or the fence. If line {closed_in} is a cell, \
-             put it in quotes"
-        );
-        Err(ImportError::Bad { line: row.line, reason })
-    }
-
-    fn any_row(&mut self) -> Result<Option<Row>, ImportError> {
-        let mut row = Row { line: self.line, ..Row::default() };
-        let (mut cell, mut at, mut quoted_since) = (Vec::new(), CellParseState::Start, 0);
-        self.has_quotes = false;
-        while let Some(byte) = self.byte()? {
-            if mem::take(&mut self.is_after_return) && byte == b'\n' && row.bytes == 0 {
+            if self.options.skips(row.line) {
                 continue;
             }
-            row.bytes += 1;
-            if row.bytes > JOB_BYTES_MAX {
-                let reason =
-                    if at == CellParseState::Quoted { UNCLOSED } else { "is too long for one job" };
-                let line = if at == CellParseState::Quoted { quoted_since } else { row.line };
-                return Err(ImportError::Bad { line, reason: reason.to_owned() });
+            self.split(&mut row)?;
+            if row.filled().any(|cell| !cell.trim().is_empty()) {
+                return Ok(Some(row));
             }
-            match (at, byte) {
-                (CellParseState::Quoted, b'"') => at = CellParseState::Quote,
-                (CellParseState::Quoted, _) => {
-                    self.line += u64::from(byte == b'\n');
-                    cell.push(byte);
-                }
-                (CellParseState::Quote, b'"') => {
-                    cell.push(byte);
-                    at = CellParseState::Quoted;
-                }
-                (_, byte) if byte == self.delimiter => {
-                    row.cells.push(text(&mem::take(&mut cell), at));
-                    at = CellParseState::Start;
-                }
-                (_, b'\n' | b'\r') => {
-                    self.line += 1;
-                    self.is_after_return = byte == b'\r';
-                    row.cells.push(text(&cell, at));
-                    return Ok(Some(row));
-                }
-                (CellParseState::Start | CellParseState::Quote, b' ' | b'\t') => {
-                    row.has_spaces = true;
-                }
-                (CellParseState::Start, b'"') => {
-                    (at, quoted_since) = (CellParseState::Quoted, self.line);
-                    self.has_quotes = true;
-                }
-                (CellParseState::Quote, _) => {
-                    let reason = "a quote in the middle of a cell: write it twice, `\"\"`, and put the \
-                                  cell in quotes";
-                    return Err(ImportError::Bad { line: self.line, reason: reason.to_owned() });
-                }
-                (CellParseState::Start | CellParseState::Plain, _) => {
-                    cell.push(byte);
-                    at = CellParseState::Plain;
-                }
-            }
+            follows_gap = true;
         }
-        if at == CellParseState::Quoted {
-            return Err(ImportError::Bad { line: quoted_since, reason: UNCLOSED.to_owned() });
-        }
-        row.cells.push(text(&cell, at));
-        Ok(Some(row).filter(|row| row.bytes > 0))
     }
 
-    fn byte(&mut self) -> Result<Option<u8>, ImportError> {
-        let piece = self.source.fill_buf().map_err(|error| ImportError::of_io(self.line, error))?;
-        let byte = piece.first().copied();
-        self.source.consume(usize::from(byte.is_some()));
-        Ok(byte)
+    fn split(&mut self, row: &mut Row) -> Result<(), ImportError> {
+        let line = row.text.trim_end_matches(['\r', '\n']);
+        let cells = line.split(self.separator);
+        row.cells = match self.options.read_as {
+            Some(FileFormat::Lines) => vec![line.to_owned()],
+            Some(FileFormat::Copy) => {
+                cells.map(unescaped).collect::<Option<_>>().ok_or_else(|| {
+                    ImportError::at(
+                        row.line,
+                        "has a backslash that COPY doesn't write; try `--read-as unquoted`",
+                    )
+                })?
+            }
+            Some(FileFormat::Csv) | None if line.contains('"') => return self.split_quoted(row),
+            _ => cells.map(|cell| cell.trim().to_owned()).collect(),
+        };
+        Ok(())
+    }
+
+    fn split_quoted(&mut self, row: &mut Row) -> Result<(), ImportError> {
+        let mut start = 0;
+        while start <= row.text.len() {
+            let mut length = self.cell_at(row, start).len();
+            let plain = self.cell_at(row, start).trim_start();
+            if plain.starts_with('"') {
+                start = self.read_quoted(row, start + length - plain.len() + 1)?;
+                length = self.cell_at(row, start).len();
+                if !self.cell_at(row, start).trim().is_empty() {
+                    let reason = format!(
+                        "a cell in quotes goes on after its closing quote: write each quote in a cell twice. {IF_UNQUOTED}"
+                    );
+                    return Err(ImportError::at(row.line, reason));
+                }
+            } else {
+                row.cells.push(plain.trim_end().to_owned());
+            }
+            start += length + self.separator.len_utf8();
+        }
+        Ok(())
+    }
+
+    /// The text from this position to the next separator.
+    fn cell_at<'row>(&self, row: &'row Row, start: usize) -> &'row str {
+        row.text[start..].split(self.separator).next().unwrap_or_default()
+    }
+
+    /// Adds the cell that begins at this position, after its opening quote. Returns the position after its closing quote.
+    fn read_quoted(&mut self, row: &mut Row, start: usize) -> Result<usize, ImportError> {
+        let mut end = start;
+        loop {
+            if let Some(quote) = row.text[end..].find('"') {
+                end += quote;
+                if !row.text[end..].starts_with("\"\"") {
+                    break;
+                }
+                end += 2;
+            } else {
+                end = row.text.len();
+                if !self.read_line(row)? {
+                    let reason = format!(
+                        "a cell begins with a quote that is never closed. The file may be cut off. {IF_UNQUOTED}"
+                    );
+                    return Err(ImportError::at(row.line, reason));
+                }
+            }
+        }
+        row.quoted.push(row.cells.len());
+        row.cells.push(row.text[start..end].replace("\"\"", "\""));
+        Ok(end + 1)
+    }
+
+    /// Appends a line that ends in LF, CR or both. Returns `false` at the end of the text.
+    fn read_line(&mut self, row: &mut Row) -> Result<bool, ImportError> {
+        let start = row.text.len();
+        loop {
+            let piece =
+                self.source.fill_buf().map_err(|it| ImportError::of_io(self.lines + 1, &it))?;
+            let length = if row.text[start..].ends_with('\r') {
+                usize::from(piece.starts_with(b"\n"))
+            } else {
+                let end = piece.iter().position(|byte| matches!(byte, b'\r' | b'\n'));
+                end.map_or(piece.len(), |end| end + 1)
+            };
+            row.text.push_str(&String::from_utf8_lossy(&piece[..length]));
+            self.source.consume(length);
+            if row.text.len() > JOB_BYTES_MAX {
+                let reason = "is too long for one job, or has a quote that is never closed";
+                return Err(ImportError::at(row.line, reason));
+            }
+            if length == 0 || row.text.ends_with('\n') {
+                break;
+            }
+        }
+        self.lines += 1;
+
+        let has_line = row.text.len() > start;
+        // Joined files can have a byte order mark in the middle.
+        if start == 0 && row.text.starts_with('\u{feff}') {
+            row.text.remove(0);
+        }
+        Ok(has_line)
     }
 }
 
-const UNCLOSED: &str = "this cell begins with a quote that is never closed";
-
-fn text(cell: &[u8], at: CellParseState) -> String {
-    let text = String::from_utf8_lossy(cell);
-    if at == CellParseState::Quote { text.into_owned() } else { text.trim().to_owned() }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn read(text: &str) -> Result<Vec<(u64, Vec<String>)>, String> {
-        let mut rows = RowReader::new(text.as_bytes(), b',', None);
-        let mut read = Vec::new();
-        while let Some(row) = rows.next().map_err(|error| error.to_string())? {
-            read.push((row.line, row.cells));
-        }
-        Ok(read)
-    }
-
-    #[test]
-    fn each_row_knows_its_line_whatever_ends_it() {
-        let expected = [(1, ["a", "b"]), (3, ["c", "d\ne"]), (6, ["f", ""])];
-        let expected = expected.map(|(line, cells)| (line, cells.map(str::to_owned).to_vec()));
-        for text in [
-            "a,b\n\nc,\"d\ne\"\n,\nf,\n",
-            "a,b\r\n\r\nc,\"d\ne\"\r\n,\r\nf,",
-            "a , b\r\r\"c\" ,  \"d\ne\"\r , \r f,\r",
-        ] {
-            assert_eq!(read(text).unwrap(), expected, "{text:?}");
+/// Reads a cell as PostgreSQL's `COPY` writes it. `None` if it has a backslash that is no such escape.
+pub(super) fn unescaped(cell: &str) -> Option<String> {
+    let mut text = String::new();
+    let mut letters = if cell == r"\N" { "" } else { cell }.chars();
+    while let Some(letter) = letters.next() {
+        if letter == '\\' {
+            let escape = "\\nrtbfv".find(letters.next()?)?;
+            text.push(['\\', '\n', '\r', '\t', '\x08', '\x0c', '\x0b'][escape]);
+        } else {
+            text.push(letter);
         }
     }
-
-    #[test]
-    fn quotes_keep_what_stands_in_them() {
-        let rows = read("\" a, \"\"b\"\" \",5\" pipe\n").unwrap();
-        assert_eq!(rows, [(1, vec![" a, \"b\" ".to_owned(), "5\" pipe".to_owned()])]);
-    }
-
-    #[test]
-    fn an_unclosed_quote_is_an_error_where_it_opens() {
-        assert!(
-            read("a\nb,\"c\nd\n").unwrap_err().starts_with("line 2: this cell begins with a quote")
-        );
-        assert!(read("a\nb,\"c\" d\n").unwrap_err().starts_with("line 2: a quote in the middle"));
-        let endless = format!("a\n\"{}", "b\n".repeat(JOB_BYTES_MAX));
-        assert!(read(&endless).unwrap_err().starts_with("line 2: this cell begins with a quote"));
-    }
+    Some(text)
 }

@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 
 use crate::{
-    cli::input::job_file::{ImportError, JobDefaults, JobReader, ParsedJob, REQUEST_BYTES},
+    cli::input::{
+        job_defaults::JobDefaults,
+        job_file::{ImportError, JobReader, ParsedJob, REQUEST_BYTES},
+    },
     queue::{JobId, OnDuplicate},
     wire::{AddRequest, BATCH_DEPENDENCIES_MAX, BATCH_ITEMS_MAX},
 };
@@ -79,7 +82,7 @@ impl Batch {
 /// Reads batches until the file ends or a job is invalid. A job without a `work_id` gets an id made of the
 /// import's id and its line, so a repeated import gives it the same id.
 pub(super) struct BatchReader {
-    pub(super) jobs: JobReader,
+    jobs: JobReader,
     import_id: String,
     /// The defaults, and the most bytes that they add to a job.
     defaults: (JobDefaults, usize),
@@ -105,12 +108,10 @@ impl BatchReader {
         if found.job.work_id.is_none() {
             found.job.work_id = Some(self.id_of(&found)?);
         }
-        let line = found.line;
         self.defaults
             .0
-            .check_queue(&found.job)
-            .map_err(|reason| ImportError::Bad { line, reason })?;
-        self.defaults.0.apply(&mut found.job);
+            .complete(&mut found.job)
+            .map_err(|reason| ImportError::at(found.line, reason))?;
         found.bytes += self.defaults.1;
         Ok(Some(found))
     }
@@ -159,20 +160,15 @@ impl Iterator for BatchReader {
 
 #[cfg(test)]
 mod tests {
-    use std::{
-        io::{self, BufRead, Cursor, Read as _},
-        path::Path,
-    };
-
     use super::*;
+    use crate::cli::input::job_file::tests::jobs_in;
 
-    fn of(text: impl BufRead + Send + 'static) -> BatchReader {
-        let jobs = JobReader::of(Box::new(text), Path::new("-"), &mut Vec::new()).unwrap();
-        BatchReader::new(jobs, "imp", JobDefaults::default())
+    fn of(text: &str) -> BatchReader {
+        BatchReader::new(jobs_in(text), "imp", JobDefaults::default())
     }
 
     fn batches(text: &str) -> Vec<Batch> {
-        of(Cursor::new(text.to_owned())).map(Result::unwrap).collect()
+        of(text).map(Result::unwrap).collect()
     }
 
     #[test]
@@ -201,8 +197,7 @@ mod tests {
 
     #[test]
     fn a_bad_line_is_named_and_its_batch_is_dropped() {
-        let first =
-            |text: &'static str| of(text.as_bytes()).next().unwrap().unwrap_err().to_string();
+        let first = |text| of(text).next().unwrap().unwrap_err().to_string();
         let error = first("{}\n{}\n{\"priority\": 101}\n{}\n");
         assert!(error.starts_with("line 3: ") && error.contains("priority"), "{error}");
         assert!(first("\n{\"a\": }\n").starts_with("line 2: "));
@@ -279,12 +274,5 @@ mod tests {
         ] {
             assert_eq!(pieces(field), [[1, 2, 3, 4, 5]]);
         }
-    }
-
-    #[test]
-    fn a_line_without_an_end_is_refused_before_it_fills_the_memory() {
-        let mut endless = of(Cursor::new("{\"").chain(io::BufReader::new(io::repeat(b'x'))));
-        assert!(endless.next().unwrap().unwrap_err().to_string().contains("is longer than"));
-        assert!(endless.next().is_none());
     }
 }

@@ -16,7 +16,8 @@ use crate::{
         base::{Exit, Failure},
         input::{
             child_items::{ChildItems, ChildPage},
-            job_file::JobDefaults,
+            job_defaults::JobDefaults,
+            job_file::FileOptions,
         },
         output::{
             child_rows,
@@ -72,6 +73,8 @@ pub(crate) struct GatherArgs {
     /// Print no rows; only the exit code shows the outcome.
     #[arg(long)]
     no_result: bool,
+    #[command(flatten)]
+    file_options: FileOptions,
 }
 
 impl GatherArgs {
@@ -94,7 +97,8 @@ impl GatherArgs {
             job: wire::AddRequest { queue: self.queue.clone(), ..Default::default() },
             retry_for: None,
         };
-        let items = ChildItems::read(&self.file, defaults, false).await.map_err(|failure| {
+        let items = ChildItems::read(&self.file, self.file_options.clone(), defaults, false);
+        let items = items.await.map_err(|failure| {
             let message = format!("`{name}` can't read its jobs: {}", failure.message());
             if failure.is("files") { failure } else { Failure::usage(message) }
         })?;
