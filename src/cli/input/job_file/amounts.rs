@@ -2,8 +2,9 @@
 
 use super::rows::Row;
 
-/// How the label of a total begins, in lower case.
-const TOTALS: [&str; 7] = ["total", "grand total", "subtotal", "sum", "gesamt", "итог", "合"];
+/// The words in the labels of totals, in lower case.
+const TOTALS: [&str; 8] =
+    ["total", "totals", "totale", "totaal", "subtotal", "sum", "summe", "gesamt"];
 
 /// Returns the probable value of a number in any format: `1.25E+01`, `($1,200.50)`, `12,50 €`, `15%`, `3 kg`.
 pub(super) fn amount(cell: &str) -> Option<f64> {
@@ -49,7 +50,7 @@ impl Sums {
         }
 
         let label = row.filled().next().unwrap_or_default().to_lowercase();
-        let has_label = TOTALS.iter().any(|total| label.starts_with(total));
+        let has_label = label.split([' ', ':', '-']).any(|word| TOTALS.contains(&word));
         let is_total_word =
             ["total", "totals", "grand total"].contains(&label.trim_end_matches(':'));
         let is_no_chance = row.cells[0].is_empty() && self.rows > 1

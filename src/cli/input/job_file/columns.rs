@@ -83,7 +83,7 @@ impl Columns {
                 *kind = survey.column_type();
                 notes.extend(survey.note(name));
             } else if *column == Column::Unnamed && survey.cells > 0 {
-                notes.push("the first column has no name, so its row numbers are left out".into());
+                notes.push("the first column is left out as an index; to keep it, name it".into());
             }
         }
         notes

@@ -64,7 +64,7 @@ impl Input {
 
         let mut input =
             Self { beginning: String::new(), rest: Some(Box::new(text)), file, progress };
-        input.read_on(BATCH_ITEMS_MAX, JOB_BYTES_MAX)?;
+        input.read_until(BATCH_ITEMS_MAX, JOB_BYTES_MAX)?;
         Ok(input)
     }
 
@@ -78,12 +78,12 @@ impl Input {
         self.file.is_none() && !self.is_whole()
     }
 
-    /// Makes the beginning the whole text.
-    pub(super) fn read_all(&mut self) -> Result<(), ImportError> {
-        self.read_on(usize::MAX, usize::MAX)
+    /// Extends the beginning to this length, or to the end of the text.
+    pub(super) fn read_on(&mut self, bytes: usize) -> Result<(), ImportError> {
+        self.read_until(usize::MAX, bytes)
     }
 
-    fn read_on(&mut self, lines_max: usize, bytes_max: usize) -> Result<(), ImportError> {
+    fn read_until(&mut self, lines_max: usize, bytes_max: usize) -> Result<(), ImportError> {
         let mut lines = 0;
         while let Some(rest) = &mut self.rest
             && lines < lines_max

@@ -134,8 +134,7 @@ impl<R: BufRead> ObjectReader<R> {
 
 /// Returns a note if the first object mixes data with fields of a job, which leave its payload.
 pub(super) fn note_on_fields(beginning: &str) -> Option<String> {
-    let mut first =
-        serde_json::Deserializer::from_str(beginning.trim_start().trim_start_matches('['));
+    let mut first = serde_json::Deserializer::from_str(beginning.trim_start_matches('['));
     let object = Map::deserialize(&mut first).ok()?;
     let is_of_job =
         |key: &&str| JobField::named(key).is_some_and(|it| it.allowed == Allowed::Always);

@@ -14,7 +14,7 @@ pub(super) const TITLES_MAX: usize = 10;
 pub(super) const ONE_PER_LINE: &str =
     "To add one job per line, run: queue add QUEUE --file FILE --read-as lines";
 /// How people and programs write a missing value.
-const MISSING: [&str; 9] = ["", "-", "?", "n/a", "#n/a", "na", "nan", "null", "none"];
+const MISSING: [&str; 10] = ["", "-", "?", "unknown", "n/a", "#n/a", "na", "nan", "null", "none"];
 
 /// The first rows of a table, split at one separator.
 pub(super) struct Layout {
@@ -62,21 +62,20 @@ impl Layout {
         Ok(Some(Self { separator, titles, header, rows }))
     }
 
-    /// How well the separator fits: the rows of the header's width, whether the first is one, and how few titles it leaves.
-    fn fit(&self) -> (usize, bool, Reverse<usize>) {
+    /// How well the separator fits: whether the first row has the header's width, how few titles it leaves, and how many rows fit.
+    fn fit(&self) -> (bool, Reverse<usize>, usize) {
         let fits = |row: &Row| row.cells.len() == self.header.cells.len();
-        let fitting = self.titles.iter().chain(&self.rows).filter(|row| fits(row)).count();
-        (fitting, self.rows.first().is_some_and(fits), Reverse(self.titles.len()))
+        let fitting = self.rows.iter().filter(|row| fits(row)).count();
+        (self.rows.first().is_some_and(fits), Reverse(self.titles.len()), fitting)
     }
 
     /// Fails unless the header is the only line that can be the header.
     pub(super) fn check_header(&self) -> Result<(), ImportError> {
         let line = self.header.line;
         if let Some(title) = self.titles.first().filter(|title| self.may_be_header(title)) {
-            let other = separator_flag(if self.separator == ',' { ';' } else { ',' });
             let reason = format!(
                 "`{}` could be a title, or the header. If it is a title, add `--skip {}`. If it is the header, name every \
-                 column, or add {other} for a single column",
+                 column, or add `--separator none` for a single column",
                 visible(&title.text),
                 flag_value(1..=line - 1)
             );
@@ -96,7 +95,8 @@ impl Layout {
                 name.chars().find(|it| self.separator == '\t' && SEPARATORS.contains(it))
         {
             let flag = separator_flag(other);
-            let reason = format!("has no tab. Add {flag}, or `--keep {line}` for a single column");
+            let reason =
+                format!("has no tab. Add {flag}, or `--separator none` for a single column");
             return Err(ImportError::at(line, reason));
         }
         if let Some(cell) = self.data_in_header() {
@@ -114,9 +114,11 @@ impl Layout {
     fn may_be_header(&self, title: &Row) -> bool {
         let Self { titles, header, rows, separator } = self;
         let is_set_off = header.follows_gap || is_comment(title);
-        let is_name = title.words() == 1 && title.text.starts_with(char::is_lowercase);
-        let is_prose = header.text.contains(&format!("{separator} ")) && title.cells.len() == 1;
-        let is_weak = is_name || is_prose || title.words() < 3 && header.filled().count() == 2;
+        let has_spaces = header.text.contains(&format!("{separator} "));
+        let words: usize = titles.iter().map(Row::words).sum();
+        let is_name = words == titles.len() || title.text.starts_with(char::is_lowercase);
+        let may_be_single = title.cells.len() == 1 && (is_name || has_spaces);
+        let is_weak = may_be_single || words < 3 && header.filled().count() == 2;
         titles.len() > TITLES_MAX || !is_set_off && is_weak && !stands_out(header, rows)
     }
 
@@ -124,9 +126,9 @@ impl Layout {
     fn other_header(&self) -> Option<&Row> {
         self.rows.iter().enumerate().take(TITLES_MAX).find_map(|(index, row)| {
             let below = &self.rows[index + 1..];
-            let has_own_gap = row.follows_gap && below.first().is_some_and(|it| !it.follows_gap);
-            let is_set_off = index == 0 && (has_own_gap || is_comment(&self.header));
-            let is_other = is_set_off || (index == 0 || has_own_gap) && stands_out(row, below);
+            let has_gap = has_own_gap(row, below);
+            let is_set_off = index == 0 && (has_gap || is_comment(&self.header));
+            let is_other = is_set_off || (index == 0 || has_gap) && stands_out(row, below);
             (is_other && !row.filled().any(is_value)).then_some(row)
         })
     }
@@ -165,13 +167,24 @@ fn count_titles(rows: &[Row]) -> usize {
     let has_width = |row: &Row| row.cells.len() == header.cells.len();
     let is_above_table =
         header.follows_gap && count < 2 || rows[count + 1..].iter().take(1).any(has_width);
-    match rows {
-        _ if header.filled().count() > 1 && (count == 0 || is_above_table) => count,
-        [title, name, cells @ ..] if name.follows_gap && !name.filled().any(is_value) => {
-            usize::from(title.words() > 2 && name.words() == 1 || stands_out(name, cells))
-        }
-        _ => rows.array_windows().take_while(|[row, _]| is_comment(row)).count(),
+    if header.filled().count() > 1 && (count == 0 || is_above_table) {
+        return count;
     }
+
+    let comments = rows.iter().take_while(|row| is_comment(row)).count();
+    let Some(([.., title], [name, cells @ ..])) = rows.split_at_checked(comments.max(1)) else {
+        return 0;
+    };
+    let has_gap = has_own_gap(name, cells);
+    let is_plain_name = name.words() == 1 && !name.filled().any(is_value);
+    let is_clear = has_gap && title.words() > 2 && is_plain_name
+        || (has_gap || comments > 0) && stands_out(name, cells);
+    if is_clear { comments.max(1) } else { 0 }
+}
+
+/// Whether an empty row is above a row, and not just between all rows.
+fn has_own_gap(row: &Row, below: &[Row]) -> bool {
+    row.follows_gap && below.first().is_some_and(|next| !next.follows_gap)
 }
 
 fn is_comment(row: &Row) -> bool {
@@ -190,7 +203,7 @@ fn stands_out(row: &Row, below: &[Row]) -> bool {
 }
 
 /// Whether a cell is a number, a date, an address, a path, JSON or a literal of SQL.
-fn is_value(cell: &str) -> bool {
+pub(super) fn is_value(cell: &str) -> bool {
     let is_number = cell.contains(char::is_numeric) && !cell.contains(char::is_alphabetic);
     let is_address = cell.contains("://") || cell.find('@').is_some_and(|at| at > 0);
     is_number || is_address || cell.trim_start_matches('.').starts_with(['/', '{', '\''])

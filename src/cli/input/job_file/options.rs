@@ -15,7 +15,7 @@ pub(crate) struct FileOptions {
     /// Read the file in this format [default: by its name and its first lines].
     #[arg(long, value_enum, value_name = "FORMAT", requires = "file", help_heading = HEADING)]
     pub(super) read_as: Option<FileFormat>,
-    /// Split the rows at this character, or at `tab`.
+    /// Split the rows at this character, at `tab`, or at `none` for a single column.
     #[arg(long, value_name = "CHARACTER", value_parser = separator, requires = "file", help_heading = HEADING)]
     pub(super) separator: Option<char>,
     /// Skip these lines, such as `2,5-7,90-`.
@@ -53,6 +53,14 @@ impl FileOptions {
         self.skip.iter().any(|lines| lines.contains(&line))
     }
 
+    /// The text from its first character that is neither blank nor skipped.
+    pub(super) fn after_skipped<'text>(&self, text: &'text str) -> &'text str {
+        let lines = text.split_inclusive('\n').zip(1..);
+        let skipped = lines.take_while(|(text, line)| text.trim().is_empty() || self.skips(*line));
+        let start: usize = skipped.map(|(text, _)| text.len()).sum();
+        text[start..].trim_start_matches(|letter| letter <= ' ')
+    }
+
     pub(super) fn keeps(&self, line: u64) -> bool {
         self.keep.iter().any(|lines| lines.contains(&line))
     }
@@ -66,7 +74,9 @@ impl FileOptions {
 fn separator(text: &str) -> Result<char, &'static str> {
     match text {
         "tab" | r"\t" => Ok('\t'),
-        _ => text.parse().map_err(|_| "must be one character, or `tab`"),
+        // No text contains this character.
+        "none" => Ok('\0'),
+        _ => text.parse().map_err(|_| "must be one character, `tab` or `none`"),
     }
 }
 

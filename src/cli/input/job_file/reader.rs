@@ -83,13 +83,10 @@ impl JobFile {
     }
 
     fn is_json(&self, extension: &str) -> bool {
-        let mut lines = self.input.beginning.lines().zip(1..);
-        let first =
-            lines.find(|(text, line)| !text.trim().is_empty() && !self.options.skips(*line));
-        let first = first.map_or("{", |(text, _)| text.trim_start_matches(|it| it <= ' '));
+        let first = self.options.after_skipped(&self.input.beginning);
         match extension {
             _ if self.options.describes_table() => false,
-            _ if self.options.items.is_some() => true,
+            _ if self.options.items.is_some() || first.is_empty() => true,
             "json" | "jsonl" | "ndjson" => true,
             "csv" | "tsv" | "tab" => first.trim_start_matches('[').starts_with('{'),
             _ => first.starts_with(['{', '[']),
@@ -98,14 +95,14 @@ impl JobFile {
 
     fn prepare_json(&mut self, extension: &str) -> Result<(), ImportError> {
         self.options.read_as = Some(FileFormat::Json);
-        let key = self.options.items.as_deref();
-        if key.is_some() || !matches!(extension, "jsonl" | "ndjson") {
-            wrappers::unwrap_list(&mut self.input, key, &mut self.notes)?;
+        if self.options.items.is_some() || !matches!(extension, "jsonl" | "ndjson") {
+            wrappers::unwrap_list(&mut self.input, &self.options, &mut self.notes)?;
         }
+        let text = self.options.after_skipped(&self.input.beginning);
         if !self.options.payload_only {
-            self.notes.extend(json::note_on_fields(&self.input.beginning));
+            self.notes.extend(json::note_on_fields(text));
         }
-        if self.input.beginning.trim_start().starts_with('[') {
+        if text.starts_with('[') {
             self.input.spool()?;
         }
         Ok(())

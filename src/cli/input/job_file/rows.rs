@@ -40,8 +40,8 @@ impl Row {
     pub(super) fn is_ruler(&self) -> bool {
         let is_stroke =
             |it| matches!(it, '\0'..=' ' | '-' | '=' | '+' | ':' | '|' | ',' | ';' | '─'..='╿');
-        let has_run = ["--", "==", "──", ":-", "|-|"].iter().any(|run| self.text.contains(run));
-        has_run && self.text.chars().all(is_stroke)
+        let runs = ["---", "-- ", "===", "──", ":-", "|-|", "|--"];
+        self.text.chars().all(is_stroke) && runs.iter().any(|run| self.text.contains(run))
     }
 
     pub(super) fn last_line(&self) -> u64 {

@@ -5,7 +5,7 @@ use std::io::BufRead;
 use super::{
     amounts::{Sums, amount},
     error::{ImportError, visible},
-    layout::Layout,
+    layout::{Layout, is_value},
     options::{FileOptions, flag_value},
     quoting::QuotingDoubts,
     rows::{Row, RowReader},
@@ -35,7 +35,7 @@ pub(super) fn survey(
         let amounts: Vec<Option<f64>> = row.cells.iter().map(|cell| amount(cell)).collect();
         let is_total = sums.observe(&row, &amounts, next.is_none());
         let problem =
-            problem(&row, header, next.as_ref()).or(is_total.then_some("looks like a total"));
+            problem(&row, layout, next.as_ref()).or(is_total.then_some("looks like a total"));
         if let Some(problem) = problem.filter(|_| !options.keeps(row.line)) {
             // A footer goes on in the next line.
             if let Some(next) = &mut next {
@@ -57,22 +57,35 @@ pub(super) fn survey(
 }
 
 /// The reason why a row is probably no job.
-fn problem(row: &Row, header: &Row, next: Option<&Row>) -> Option<&'static str> {
+fn problem(row: &Row, layout: &Layout, next: Option<&Row>) -> Option<&'static str> {
+    let header = &layout.header;
     let is_name = |cell: &str| header.filled().any(|name| name.eq_ignore_ascii_case(cell));
+    let is_header =
+        |row: &Row| row.filled().all(is_name) && row.filled().count() == header.filled().count();
     let is_lone = |row: &Row| row.filled().count() == 1 && header.filled().count() > 1;
-    let has_prose = || row.words() > 2 && (row.follows_gap || is_lone(row));
     let is_count = |text: &str| text.starts_with(char::is_numeric) && text.contains(" row");
+    let is_last_remark = || {
+        let mut above = layout.rows.iter().filter(|it| it.line < row.line).peekable();
+        let is_below_values = above.peek().is_some() && above.all(|it| is_value(&it.cells[0]));
+        let is_prose = row.cells[0].contains(' ') && !is_value(&row.cells[0]);
+        row.filled().count() == 1
+            && is_prose
+            && (is_below_values || row.follows_gap && row.words() > 2)
+    };
+
     Some(if row.cells.len() > header.cells.len() {
         "has more cells than the header. Put a cell that contains the separator in quotes"
     } else if row.cells.len() < header.cells.len() {
         "has fewer cells than the header. It may be a footer, or the file may be cut off"
-    } else if row.filled().all(is_name) && row.filled().count() == header.filled().count() {
+    } else if is_header(row) {
         "repeats the header. If these are joined files, their columns must be in the same order"
-    } else if row.follows_gap && is_lone(row) && next.is_none_or(is_lone)
-        || next.is_none() && row.filled().count() == 1 && has_prose()
+    } else if row.is_ruler()
         || row.text.strip_prefix('(').is_some_and(is_count)
+        || is_lone(row)
+            && (next.is_some_and(is_header) || row.follows_gap && next.is_none_or(is_lone))
+        || next.is_none() && is_last_remark()
     {
-        "looks like a footer"
+        "looks like a footer, a ruler or a title"
     } else {
         return None;
     })
@@ -111,6 +124,8 @@ fn refusal(misfits: &[(Row, &str)], header: &Row) -> Option<ImportError> {
     let mut surplus = misfits.iter().flat_map(|(row, _)| row.cells.iter().skip(header.cells.len()));
     if surplus.all(String::is_empty) {
         sentences.push(format!("To import it as it is, add `--keep {lines}`"));
+    } else if header.cells.len() == 1 {
+        sentences.push("For a single column, add `--separator none`".to_owned());
     }
     Some(ImportError::at(first.line, sentences.join(". ")))
 }

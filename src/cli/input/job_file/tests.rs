@@ -90,7 +90,12 @@ fn ordinary_headers_and_rows_need_no_flag() {
         ("a.tsv", "to\nLee, Ann\nKim, Bo\n", "{'to':'Lee, Ann'} {'to':'Kim, Bo'}"),
         ("a.csv", "note\ncall ann\nmilk; eggs\n", "{'note':'call ann'} {'note':'milk; eggs'}"),
         ("a.csv", "Our report\n\nurl\nhttp://a\n", "{'url':'http://a'}"),
-        ("a.csv", "# Source: shop\nto\nann\n", "{'to':'ann'}"),
+        ("a.csv", "# Source: shop\nto\na@b\n", "{'to':'a@b'}"),
+        ("a.csv", "# of items\n5\n7\n", "{'# of items':5} {'# of items':7}"),
+        ("a.csv", "to\na\n~~~\nb\n", "{'to':'a'} {'to':'~~~'} {'to':'b'}"),
+        ("a.csv", "Who it is\r\r\na\r\r\nb\r\r\n", "{'Who it is':'a'} {'Who it is':'b'}"),
+        ("a.csv", "to,n\na,1\nSumit,1\n", "{'to':'a','n':1} {'to':'Sumit','n':1}"),
+        ("a.csv", "do,n\na,1\nBuy some milk,\n", "{'do':'a','n':1} {'do':'Buy some milk'}"),
         ("a.csv", "to,n\na,1\nb,2\nc,3\n", "{'to':'a','n':1} {'to':'b','n':2} {'to':'c','n':3}"),
         ("a.csv", "to,n\n-,-\nbob,\n", "{'to':'-','n':'-'} {'to':'bob'}"),
         ("a.csv", "n,at\n1,\"Elm St\nOslo, NO\"\n", r"{'n':1,'at':'Elm St\nOslo, NO'}"),
@@ -120,6 +125,8 @@ fn a_refusal_names_the_line_and_a_flag_that_works() {
         (format!("Exported Tuesday, January 5\n\nto,n\n{rows}"), 3, "--skip 1-2"),
         (format!("Account,Main\nPeriod,May\n\nto,n\n{rows}"), 4, "--skip 1-3"),
         (format!("# Source: shop, orders\nto,n\n{rows}"), 2, "--skip 1"),
+        ("to,n\nann,10\n---,---\nbob,20\n".to_owned(), 3, "--skip 3"),
+        ("Jobs of May,\nto,n\nann,10\nJune,\nto,n\nbob,20\n".to_owned(), 4, "--skip 4,5"),
         (format!("to,n\n,kg\n{rows}"), 2, "--skip 2"),
         ("| to | n |\n|:-|-:|\n| ann | 10 |\n| bob | 20 |\n".to_owned(), 2, "--skip 2"),
     ] {
@@ -145,11 +152,14 @@ fn each_of_two_readings_has_a_flag() {
         (
             "a.csv",
             "Name\nLee, A\nKim, B\n",
-            "--separator ';'",
+            "--separator none",
             "{'Name':'Lee, A'} {'Name':'Kim, B'}",
         ),
         ("a.csv", "Name,\nto,at\nann,Rome\n", "--skip 1", "{'to':'ann','at':'Rome'}"),
         ("a.tsv", "a,b\nx,y\n", "--separator ','", "{'a':'x','b':'y'}"),
+        ("a.csv", "# to\nann\nbo\n", "--keep 1", "{'# to':'ann'} {'# to':'bo'}"),
+        ("a.csv", "To\na;b;c\nd;e;f\n", "--separator none", "{'To':'a;b;c'} {'To':'d;e;f'}"),
+        ("a.csv", "to\na@b\n1 row selected.\n", "--skip 3", "{'to':'a@b'}"),
         ("a.csv", "0,1\nx,y\n", "--keep 1", "{'0':'x','1':'y'}"),
         ("a.csv", "to,n\nann\nbob,2\n", "--keep 2", "{'to':'ann'} {'to':'bob','n':2}"),
         ("-", "to\nann\n", "--read-as csv", "{'to':'ann'}"),
@@ -222,8 +232,17 @@ fn only_the_body_of_a_batch_is_unwrapped() {
     assert_eq!(payloads("-", with_lines).unwrap(), "{'order':1,'lines':[{'n':1}]}");
     assert!(notes("-", with_lines).contains("`--items 'lines'`"));
 
-    let large = format!("{{\"items\":[\n{}{{}}]}}", "{\"n\":1},\n".repeat(200_000));
-    assert_eq!(read("-", &large).unwrap().len(), 200_001);
+    assert_eq!(payloads("- --skip 1", &format!("Here:\n{order}")).unwrap(), "{'n':1}");
+}
+
+#[test]
+fn a_batch_of_any_length_is_unwrapped() {
+    let item = "{\"n\":-1.5e+1},\n";
+    let cases = (0..item.len()).map(|padding| (padding, 5_000)).chain([(0, 1_000), (0, 110_000)]);
+    for (padding, count) in cases {
+        let text = format!("{{\"items\":[{}{}{{}}]}}", " ".repeat(padding), item.repeat(count));
+        assert_eq!(read("-", &text).unwrap().len(), count + 1, "{padding}");
+    }
 }
 
 #[test]
@@ -252,7 +271,7 @@ fn notes_say_how_the_file_is_read() {
     let expected = "line 1 is skipped as a title: `Jobs of May`\n\
                     line 2 is the header, with the payload fields `to`, and the job fields `priority`, `tags.a`. \
                     If the file has only data, add `--payload-only`\n\
-                    the first column has no name, so its row numbers are left out";
+                    the first column is left out as an index; to keep it, name it";
     assert_eq!(said, expected);
     assert!(
         notes("-", r#"{"to":"a","group":"admins"}"#).contains("`group` aren't part of the payload")

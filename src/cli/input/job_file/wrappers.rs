@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
-use super::{error::ImportError, input::Input, layout::TITLES_MAX, rows::SEPARATORS};
+use super::{
+    error::ImportError, input::Input, layout::TITLES_MAX, options::FileOptions, rows::SEPARATORS,
+};
 
 /// The fields of `POST /work/add_batch`.
 const BATCH_FIELDS: [&str; 3] = ["items", "atomic", "request_id"];
@@ -21,12 +23,17 @@ pub(super) fn remove_fence(input: &mut Input, notes: &mut Vec<String>) -> Result
     let Some(opening) = first_lines.take_while(|it| !it.contains('"')).position(is_fence) else {
         return Ok(());
     };
-    input.read_all()?;
-    notes.push(format!("the jobs are read from the code fence in line {}", opening + 1));
+    input.read_on(usize::MAX)?;
 
     let mut lines: Vec<&str> = input.beginning.split_inclusive('\n').collect();
+    let has_text_above = lines[..opening].iter().any(|line| !line.trim().is_empty());
     lines[..=opening].fill("\n");
-    let closing = lines.iter().rposition(|line| is_fence(line)).unwrap_or(lines.len());
+    let closing = match lines.iter().rposition(|line| is_fence(line)) {
+        // It is a cell of a single column.
+        None if has_text_above => return Ok(()),
+        closing => closing.unwrap_or(lines.len()),
+    };
+    notes.push(format!("the jobs are read from the code fence in line {}", opening + 1));
     if lines.iter().skip(closing + 1).any(|line| !line.trim().is_empty()) {
         return Err(ImportError::at(
             closing as u64 + 1,
@@ -42,34 +49,43 @@ fn is_fence(line: &str) -> bool {
     line.trim().len() - language.len() >= 3 && language.trim().chars().all(char::is_alphanumeric)
 }
 
-/// If the text is one object with a list of jobs, replaces it with that list. `key` is the user's name for the list.
+/// If the text is one object with a list of jobs, replaces it with that list.
 pub(super) fn unwrap_list(
     input: &mut Input,
-    key: Option<&str>,
+    options: &FileOptions,
     notes: &mut Vec<String>,
 ) -> Result<(), ImportError> {
-    // An endless pipe of objects must not be read to its end.
-    let is_cut = serde_json::from_str::<IgnoredAny>(&input.beginning).is_err_and(|it| it.is_eof());
-    if key.is_some() || is_cut && input.beginning.trim_start().starts_with('{') {
-        input.read_all()?;
+    while !input.is_whole() && may_be_one_object(options.after_skipped(&input.beginning)) {
+        input.read_on(2 * input.beginning.len())?;
     }
-    let text = if input.is_whole() { input.beginning.as_str() } else { "" };
-    let object: Object<'_> = serde_json::from_str(text).unwrap_or_default();
+    let text = input.beginning.as_str();
+    let object: Object<'_> = serde_json::from_str(options.after_skipped(text)).unwrap_or_default();
 
     let is_batch = object.keys().all(|key| BATCH_FIELDS.contains(&key.as_str()));
     let items = object.get("items").filter(|it| is_batch && (it.get() == "[]" || has_rows(it)));
-    let list = match (key, items) {
+    let list = match (&options.items, items) {
         (Some(key), _) => {
             object.get(key).filter(|it| it.get().starts_with('[')).ok_or_else(|| {
                 ImportError::File(format!("--items requires one JSON object with the list `{key}`"))
             })?
         }
-        (None, Some(items)) => items,
+        (None, Some(items)) => {
+            notes.push("each item of `items` is a job. For one job, add `--read-as json`".into());
+            items
+        }
         (None, None) => return check_is_one_job(&object, notes),
     };
     let offset = list.get().as_ptr().addr() - text.as_ptr().addr();
     input.beginning = "\n".repeat(text[..offset].matches('\n').count()) + list.get();
     Ok(())
+}
+
+/// Whether more text could leave this a single object. An endless pipe of objects soon can't.
+fn may_be_one_object(text: &str) -> bool {
+    // A number that is cut off would be a syntax error.
+    let text = text.trim_end_matches(['-', '+', '.', 'e', 'E']);
+    let error = serde_json::from_str::<IgnoredAny>(text).err();
+    text.starts_with('{') && error.is_none_or(|error| error.is_eof())
 }
 
 fn has_rows(value: &RawValue) -> bool {

@@ -28,7 +28,7 @@ fn rows(rng: &mut StdRng, width: usize) -> Vec<Vec<String>> {
     let infixes = &INFIXES[rng.random_range(0..INFIXES.len())..];
     let infixes = &infixes[..rng.random_range(1..=infixes.len())];
     let often = *[0.03, 0.3, 0.7].choose(rng).unwrap();
-    let count = *[1, 2, 3, 8, 40].choose(rng).unwrap();
+    let count = *[1, 2, 3, 8, 20].choose(rng).unwrap();
     let mut rows: Vec<_> = (0..count).map(|row| vec![format!("w{row}"); width]).collect();
     for cell in rows.iter_mut().flatten() {
         while rng.random_bool(often) {
@@ -98,6 +98,25 @@ fn file(
     ("jobs.csv", text)
 }
 
+fn payloads(words: &str, text: &str) -> Result<Vec<Value>, String> {
+    let payloads = read(words, text)?.into_iter().map(|found| found.job.payload.unwrap());
+    Ok(payloads.map(|payload| serde_json::from_str(payload.get()).unwrap()).collect())
+}
+
+/// Whether the flags that a refusal names lead to the rows, within this many further refusals.
+fn advice_works(words: &str, text: &str, rows: &[Value], refusals: u32) -> bool {
+    match payloads(words, text) {
+        Ok(jobs) => jobs == rows,
+        Err(error) => {
+            let flags = error.split('`').filter(|it| it.starts_with("--") && !it.contains("lines"));
+            let is_new = |flag: &&str| flag.starts_with("--skip") || !words.contains(&flag[..6]);
+            let mut repeats =
+                flags.filter(is_new).map(|it| format!("{words} {}", it.replace('\'', "")));
+            refusals > 0 && repeats.any(|words| advice_works(&words, text, rows, refusals - 1))
+        }
+    }
+}
+
 #[test]
 fn the_jobs_equal_the_rows_or_the_file_is_refused() {
     let mut accepted = BTreeMap::new();
@@ -106,18 +125,24 @@ fn the_jobs_equal_the_rows_or_the_file_is_refused() {
         let names = &NAMES[..rng.random_range(1..=NAMES.len())];
         let mut rows = rows(rng, names.len());
         let (name, text) = file(rng, writer, names, &mut rows);
-
-        let Ok(jobs) = read(name, &text) else { continue };
-        let jobs = jobs.into_iter().map(|found| found.job.payload.unwrap());
-        let jobs: Vec<Value> = jobs.map(|it| serde_json::from_str(it.get()).unwrap()).collect();
         let payload = |row: Vec<String>| -> Value {
             let fields = names.iter().zip(row).map(|(name, cell)| ((*name).into(), cell.into()));
             fields.collect::<Map<_, _>>().into()
         };
-        let expected: Vec<Value> = rows.into_iter().map(payload).collect();
-        assert_eq!(jobs, expected, "{seed}, {writer:?}: {text:?}");
-        *accepted.entry(writer).or_insert(0) += 1;
+        let rows: Vec<Value> = rows.into_iter().map(payload).collect();
+
+        match payloads(name, &text) {
+            Ok(jobs) => {
+                assert_eq!(jobs, rows, "{seed}, {writer:?}: {text:?}");
+                *accepted.entry(writer).or_insert(0) += 1;
+            }
+            Err(error) if matches!(writer, Writer::Spreadsheet | Writer::UnquotedTsv) => {
+                assert!(advice_works(name, &text, &rows, 3), "{seed}: {text:?}: {error}");
+            }
+            Err(_) => {}
+        }
     }
+    // Many of these tables do have two readings, such as one column whose cells contain a separator.
     assert!(accepted[&Writer::Spreadsheet] > 1_800, "{accepted:?}");
     assert!(accepted[&Writer::UnquotedTsv] > 400, "{accepted:?}");
 }
