@@ -108,6 +108,10 @@ func pinOfCertificate(der []byte) string {
 	return strings.ToLower(base32.StdEncoding.WithPadding(base32.NoPadding).EncodeToString(hash[:]))
 }
 
+// keyExchanges makes the first message of a handshake offer a key for X25519. Go's default offers P-384 instead, which the servers
+// lack, so each connection would take another round trip and twice the CPU time.
+var keyExchanges = []tls.CurveID{tls.X25519MLKEM768, tls.X25519, tls.CurveP256, tls.CurveP384, tls.CurveP521}
+
 func (a *access) dialTLS(r *resolver) func(ctx context.Context, network, address string) (net.Conn, error) {
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
 		conn, err := r.dial(ctx, network, address)
@@ -115,7 +119,7 @@ func (a *access) dialTLS(r *resolver) func(ctx context.Context, network, address
 			return nil, err
 		}
 		host, _, _ := net.SplitHostPort(address)
-		config := &tls.Config{ServerName: host, RootCAs: a.roots, MinVersion: tls.VersionTLS12}
+		config := &tls.Config{ServerName: host, RootCAs: a.roots, MinVersion: tls.VersionTLS12, CurvePreferences: keyExchanges}
 		if pin := strings.ToLower(pinOf(a.token())); pin != "" && !a.hasCAFile {
 			// The CA is known only once the server has sent it, so verifyPinned replaces the built-in verification.
 			config.ServerName, config.InsecureSkipVerify = pin+".quorate.internal", true
