@@ -166,7 +166,7 @@ fn nearly(name: &str) -> impl Fn(&str) -> bool {
         is_short
             && known != name
             && (SHORT_FOR.contains(&(joined.as_str(), known))
-                || joined == known.replace('_', "")
+                || joined.bytes().eq(known.bytes().filter(|letter| *letter != b'_'))
                 || has_another_unit(&joined, known)
                 || are_misspelt(&words, known))
     }
@@ -191,15 +191,16 @@ fn words(name: &str) -> Vec<String> {
 
 /// Whether the name is a field without its unit or with another unit: `delay` or `delaySeconds` for `delay_ms`.
 fn has_another_unit(joined: &str, known: &str) -> bool {
-    let stem = known.strip_suffix("_ms").filter(|_| IN_MS.contains(&known));
+    let has_same_start = joined.bytes().next() == known.bytes().next();
+    let stem = known.strip_suffix("_ms").filter(|_| has_same_start && IN_MS.contains(&known));
     let unit = stem.and_then(|stem| joined.strip_prefix(&stem.replace('_', "")));
     unit.is_some_and(|unit| UNITS.contains(&unit))
 }
 
 fn are_misspelt(words: &[String], known: &str) -> bool {
-    let known: Vec<&str> = known.split('_').collect();
-    let are_near = |(word, known): (&String, &&str)| word == known || is_misspelt(word, known);
-    words.len() == known.len() && words.iter().zip(&known).all(are_near)
+    let count = 1 + known.bytes().filter(|letter| *letter == b'_').count();
+    let are_near = |(word, known): (&String, &str)| word == known || is_misspelt(word, known);
+    words.len() == count && words.iter().zip(known.split('_')).all(are_near)
 }
 
 /// Whether a word is a misspelling of a known word. Short words allow fewer mistakes, because more other words are
@@ -209,9 +210,14 @@ fn is_misspelt(word: &str, known: &str) -> bool {
     if word.starts_with(known) || word.len().abs_diff(known.len()) > 2 {
         return false;
     }
+    // Every field of every short add comes here, and the distance is costly.
+    let has_same_start = word.as_bytes()[0] == known.as_bytes()[0];
+    if !has_same_start && !word.bytes().all(|letter| known.as_bytes().contains(&letter)) {
+        return false;
+    }
+
     // Missing, extra, wrong and swapped letters.
     let slips = strsim::osa_distance(word, known);
-    let has_same_start = word.as_bytes()[0] == known.as_bytes()[0];
     match known.len() {
         _ if slips == 1 && has_same_letters(word, known) => true,
         0..=4 => false,
