@@ -62,7 +62,11 @@ pub(crate) fn of_line(error: ClientError, lines: &[u64]) -> Failure {
     let failure = Failure::from(error);
     match (line, lines) {
         (Some(line), _) => {
-            failure.map_message(|message| format!("line {line}: {message}")).with("line", line)
+            // The index in the request would mean nothing to the user.
+            let item = format!("items[{}]: ", index.unwrap_or_default());
+            let of_line =
+                |message: &str| format!("line {line}: {}", message.replacen(&item, "", 1));
+            failure.map_message(|message| of_line(&message)).with("line", line)
         }
         (None, [first, .., last]) => {
             failure.map_message(|message| format!("lines {first} to {last}: {message}"))

@@ -37,6 +37,14 @@ pub(super) struct JobBatch<'a> {
 
 impl JobBatch<'_> {
     pub(super) async fn run(self, wait: Option<Duration>) -> Result<Exit, Failure> {
+        let message = format!("interrupted. The same command continues batch {}", self.id);
+        tokio::select! {
+            ended = self.add_and_wait(wait) => ended,
+            _ = tokio::signal::ctrl_c() => Err(Failure::new(Exit::INTERRUPTED, "interrupted", message)),
+        }
+    }
+
+    async fn add_and_wait(&self, wait: Option<Duration>) -> Result<Exit, Failure> {
         let response = self.add().await?;
         if let Some(wait) = wait {
             return self.wait(wait).await;

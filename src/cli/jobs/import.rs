@@ -256,7 +256,12 @@ impl Import {
     fn explained(&self, failure: Failure) -> Failure {
         let acknowledged = self.acknowledged;
         let (added, id) = (jobs(acknowledged), &self.id);
-        let advice = if self.has_sent {
+        let advice = if failure.is(Code::IdConflict.as_str()) {
+            format!(
+                "{added} acknowledged, perhaps also from later lines. Correct that line or leave it out with --skip, and repeat the \
+                 command with --import-id {id}. If you had repeated this import id, the lines and the types of the columns must be as before"
+            )
+        } else if self.has_sent {
             format!(
                 "{added} acknowledged. To add the rest without duplicates, repeat the command with --import-id {id}"
             )
@@ -347,7 +352,7 @@ mod tests {
 
     #[test]
     fn a_refused_item_names_its_line() {
-        let error = ApiError::new(Code::IdConflict, "Another job has this id.").with("index", 1);
+        let error = ApiError::new(Code::IdConflict, "Another job has this id.").at("items", 1);
         let failure = of_line(ClientError::Api(Box::new(error)), &[4, 7, 8]);
         assert_eq!(failure.exit, Exit::CONFLICT);
         assert_eq!(failure.render(false), "error: line 7: Another job has this id (id_conflict)\n");
@@ -368,6 +373,14 @@ mod tests {
         assert!(text.starts_with("error: line 1501: no\nerror: 1500 jobs acknowledged"), "{text}");
         assert!(text.contains("repeat the command with --import-id imp"), "{text}");
         assert!(failure.render(true).contains("\"acknowledged\":1500"));
+    }
+
+    #[test]
+    fn an_id_conflict_requires_more_than_a_repeat() {
+        let import = Import::new(Some("imp".into()), JobDefaults::default(), 4);
+        let error = ApiError::new(Code::IdConflict, "Another job has this id.");
+        let failure = import.explained(ClientError::Api(Box::new(error)).into());
+        assert!(failure.message().contains("leave it out with --skip"), "{failure:?}");
     }
 
     #[test]

@@ -40,7 +40,7 @@ impl Sums {
         false
     }
 
-    /// A few small numbers often add up by chance, so they also require a label, or an empty first cell.
+    /// A few small numbers often add up by chance, so they also require a label, or a row without any text.
     fn is_total(&self, row: &Row, amounts: &[Option<f64>], is_last: bool) -> bool {
         let pairs = || amounts.iter().zip(&self.sums).filter_map(|(it, sum)| Some(((*it)?, *sum)));
         let adds_up = |(amount, sum): (f64, f64)| amount != 0.0 && (amount - sum).abs() < 0.015;
@@ -53,7 +53,8 @@ impl Sums {
         let has_label = label.split([' ', ':', '-']).any(|word| TOTALS.contains(&word));
         let is_total_word =
             ["total", "totals", "grand total"].contains(&label.trim_end_matches(':'));
-        let is_no_chance = row.cells[0].is_empty() && self.rows > 1
+        let has_only_amounts = row.cells[0].is_empty() && row.filled().count() == pairs().count();
+        let is_no_chance = has_only_amounts && self.rows > 1
             || self.rows > 2 && pairs().any(|(amount, _)| amount > 20.0);
         has_sum && (has_label || is_last && is_no_chance && pairs().all(adds_up))
             || is_total_word && pairs().count() > 0

@@ -54,7 +54,9 @@ impl<R: BufRead> ObjectReader<R> {
             _ if is_object => {
                 AddRequest::parse(value).map_err(|it| format!("{} {IF_DATA}", it.error))
             }
-            _ => Err("is no JSON object".to_owned()),
+            _ => {
+                Err(r#"is no JSON object. Write any other payload as `{"payload": …}`"#.to_owned())
+            }
         };
         let job = job.map_err(|reason| ImportError::at(self.line, reason))?;
 

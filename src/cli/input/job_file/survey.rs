@@ -76,7 +76,7 @@ fn problem(row: &Row, layout: &Layout, next: Option<&Row>) -> Option<&'static st
     Some(if row.cells.len() > header.cells.len() {
         "has more cells than the header. Put a cell that contains the separator in quotes"
     } else if row.cells.len() < header.cells.len() {
-        "has fewer cells than the header. It may be a footer, or the file may be cut off"
+        "has fewer cells than the header. It may be a footer, the end of a cut-off file, or follow a line break in a cell without quotes"
     } else if is_header(row) {
         "repeats the header. If these are joined files, their columns must be in the same order"
     } else if row.is_ruler()

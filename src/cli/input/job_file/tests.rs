@@ -103,6 +103,11 @@ fn ordinary_headers_and_rows_need_no_flag() {
         ("a.tsv", "n\tat\n1\tC:\\Users\\new\n", r"{'n':1,'at':'C:\\Users\\new'}"),
         ("a.csv", "a,b\n\" x, \"\"y\"\"\",5\" pipe\n", r"{'a':' x, \'y\'','b':'5\' pipe'}"),
         ("a.csv", "to,n\na,n/a\nb,2\n", "{'to':'a','n':'n/a'} {'to':'b','n':'2'}"),
+        (
+            "a.csv",
+            ",n,to\n,1,a\n,2,b\n,3,c\n",
+            "{'n':1,'to':'a'} {'n':2,'to':'b'} {'n':3,'to':'c'}",
+        ),
         ("a.csv", "to,n\n", ""),
     ] {
         assert_eq!(payloads(name, text).as_deref(), Ok(expected), "{text:?}");

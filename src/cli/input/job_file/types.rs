@@ -84,7 +84,7 @@ impl TypeSurvey {
         let (line, cell) = self.first_text.as_ref().filter(|_| 2 * self.typed >= self.cells)?;
         Some(format!(
             "line {line}: the cell `{cell}` makes the whole column `{}` text. To get numbers or booleans, write each cell like \
-             `1250.5` or `true`, or empty it",
+             `1250.5` or `true`, or empty it. A whole number may have {WHOLE_DIGITS_MAX} digits",
             visible(column)
         ))
     }
