@@ -22,7 +22,7 @@ const QUEUES_MAX: usize = 100;
 pub struct CreateTokenRequest {
     /// The token's name. No other token may have it.
     pub name: TokenName,
-    /// What the token allows: `read`, `add`, `claim`, `manage`, `work`, `backup` or `admin`, or several of them.
+    /// What the token allows: `read`, `add`, `claim`, `manage`, `work`, `backup`, `metrics` or `admin`, or several of them.
     #[schemars(length(min = 1), extend("examples" = [["work"]]))]
     pub scopes: Vec<Scope>,
     /// The token expires after this time. Default: never.
@@ -57,7 +57,8 @@ impl CreateTokenRequest {
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
         let mut fields = Fields::of_body(body)?;
         let name = fields.name("name", TokenName::parse)?;
-        let wanted = "a list of `read`, `add`, `claim`, `manage`, `work`, `admin` and `backup`";
+        let wanted =
+            "a list of `read`, `add`, `claim`, `manage`, `work`, `admin`, `backup` and `metrics`";
         let request = Self {
             name: name.ok_or_else(|| missing("name", "a name for the token"))?,
             scopes: fields.value("scopes", wanted)?.unwrap_or_default(),
@@ -76,6 +77,10 @@ impl CreateTokenRequest {
                 "queues",
                 "can't limit a token for `backup`, because a backup has all queues",
             ));
+        }
+        if request.scopes.contains(&Scope::Metrics) && !request.queues.is_empty() {
+            let reason = "can't limit a token for `metrics`, because the metrics name all queues";
+            return Err(ApiError::invalid("queues", reason));
         }
         if request.scopes.is_empty() {
             return Err(missing("scopes", "what the token allows, such as [\"work\"]"));

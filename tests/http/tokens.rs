@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 
 use crate::support::{Reply, Setup, TIMEOUT, TestNode, cluster, encrypted, eventually, read_reply};
 
-const SCOPES: [&str; 7] = ["read", "add", "claim", "manage", "work", "admin", "backup"];
+const SCOPES: [&str; 8] = ["read", "add", "claim", "manage", "work", "admin", "backup", "metrics"];
 
 /// The scopes that allow each call; `everyone` needs no token, even in a closed cluster. Each call of the API is in one list.
 const WHO: &[(&str, &str)] = &[
@@ -26,8 +26,9 @@ const WHO: &[(&str, &str)] = &[
          GET /dead-letters, GET /retention, \
          GET /queues, GET /queues/{name}, GET /queues/{name}/why, GET /queues/{name}/shares, GET /workers, \
          GET /workers/{node_id}, GET /status, GET /election/status, GET /lease/status, GET /gossip/peers, \
-         GET /work/logs/{work_id}, GET /events, GET /metrics, GET /openapi.json",
+         GET /work/logs/{work_id}, GET /events, GET /openapi.json",
     ),
+    ("metrics read work admin", "GET /metrics"),
     ("read add claim manage work admin", "GET /aws-key"),
     (
         "read claim work admin",
@@ -307,4 +308,20 @@ async fn only_the_first_answer_has_the_secret() {
         let reply = site.send(method, path, &[("Authorization", &token)], body.as_bytes()).await;
         assert!(!shows(&reply), "{method} {path}: {reply:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_metrics_show_no_data_of_jobs() {
+    let site = start().await;
+    let job = json!({"work_id": "secret-id", "work_type": "secret-type", "share": "secret-share",
+        "tags": {"secret-key": "secret-value"}, "payload": "secret-payload"});
+    site.add(job).await;
+    site.settle("fail", &site.claim().await, json!({"error": "secret-error"})).await;
+    let token = create(&site, "prometheus", &["metrics"]).await;
+
+    let metrics = site.send("GET", "/metrics", &[("Authorization", &token)], b"").await;
+    let text = String::from_utf8_lossy(&metrics.body);
+    assert!(text.contains("queue_attempts_failed_total") && !text.contains("secret"), "{text}");
+    let limited = json!({"name": "some", "scopes": ["metrics"], "queues": ["mail"]});
+    site.refuses("/tokens", limited, "queues").await;
 }

@@ -90,7 +90,7 @@ restore:
 
 # Both objects require the Prometheus Operator.
 monitoring:
-  # Requires the items `token` and `ca.crt` in the Secret NAME-monitoring.
+  # Requires the items `token`, with the scope `metrics`, and `ca.crt` in the Secret NAME-monitoring.
   podMonitor: false
   # The alerts of monitoring/alerts.yml. They cover every cluster that Prometheus scrapes, so enable them in one release only.
   alerts: false

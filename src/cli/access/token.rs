@@ -101,6 +101,8 @@ enum Scope {
     Admin,
     /// Only run `queue backup`, from any machine. A backup contains all jobs.
     Backup,
+    /// Only read `/metrics`, which shows no data of jobs.
+    Metrics,
 }
 
 impl From<Scope> for queue::Scope {
@@ -113,6 +115,7 @@ impl From<Scope> for queue::Scope {
             Scope::Work => Self::Work,
             Scope::Admin => Self::Admin,
             Scope::Backup => Self::Backup,
+            Scope::Metrics => Self::Metrics,
         }
     }
 }

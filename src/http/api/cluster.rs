@@ -68,11 +68,11 @@ pub(super) struct CallWithScopes {
 
 impl FromRequest for CallWithScopes {
     async fn of(arrival: AdmittedRequest) -> Result<Self, Failure> {
-        use Scope::{Add, Admin, Backup, Claim, Manage, Read, Work};
+        use Scope::{Add, Admin, Backup, Claim, Manage, Metrics, Read, Work};
         let caller = &arrival.caller;
         let has = |scope: &Scope| match scope {
             Add | Claim => caller.must_have(&[*scope, Work]).is_ok(),
-            Read | Manage | Work => caller.must_have(&[*scope]).is_ok(),
+            Read | Manage | Work | Metrics => caller.must_have(&[*scope]).is_ok(),
             Backup => caller.may_back_up(),
             Admin => {
                 let is_in_reach =

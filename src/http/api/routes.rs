@@ -18,7 +18,9 @@ use crate::{
         answer::{Failure, Response},
         call::{
             AuditPolicy, Route,
-            scopes::{ADD, ADMIN, ANY, BACKUP, CHANGE, CLAIM, EVERYONE, MANAGE, READ, SCHEDULE},
+            scopes::{
+                ADD, ADMIN, ANY, BACKUP, CHANGE, CLAIM, EVERYONE, MANAGE, METRICS, READ, SCHEDULE,
+            },
         },
     },
     queue::{JobId, QueueName, ScheduleName, Scope, ShareName, TokenName, WorkerId},
@@ -658,7 +660,7 @@ fn node() -> Vec<Route> {
             .with_summary("Streams events of jobs, servers and workers as server-sent events.")
             .query::<EventsQuery>(EVENTS_QUERY)
             .streams::<Event>(),
-        Route::new(Method::GET, "/metrics", READ, metrics::metrics)
+        Route::new(Method::GET, "/metrics", METRICS, metrics::metrics)
             .with_summary("Returns the server's metrics as OpenMetrics text, which Prometheus reads.")
             .returns_media(metrics::OPEN_METRICS),
         Route::new(Method::GET, "/openapi.json", READ, openapi::openapi)

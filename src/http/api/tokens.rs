@@ -8,7 +8,7 @@ use crate::{
         call::{Call, OperatorCall, consistency},
         shared::hash,
     },
-    queue::{Action, CreateToken, Permission, State, TokenName, TokenRecord},
+    queue::{Action, CreateToken, Permission, Scope, State, TokenName, TokenRecord, Version},
     wire::{
         AccessToken, ApiError, AwsKeyResponse, Code, CreateTokenRequest, CreateTokenResponse, Done,
         Freshness, OperationRequest, RevokeTokenResponse, TokenInfo, TokensResponse,
@@ -27,6 +27,10 @@ pub(super) async fn list(OperatorCall(call): OperatorCall) -> Result<Reply, Fail
 
 pub(super) async fn create(OperatorCall(mut call): OperatorCall) -> Result<Reply, Failure> {
     let request = CreateTokenRequest::parse(&call.body_alone()?)?;
+    if request.scopes.contains(&Scope::Metrics) {
+        call.must_follow(Version::TENTH).await?;
+    }
+
     let secret = request.secret.unwrap_or_else(AccessToken::generate);
     let create = CreateToken {
         name: request.name.clone(),

@@ -6,6 +6,7 @@ use crate::queue::Scope;
 /// Health checks and the dashboard's page need no token.
 pub(crate) const EVERYONE: &[Scope] = &[];
 pub(crate) const READ: &[Scope] = &[Scope::Read];
+pub(crate) const METRICS: &[Scope] = &[Scope::Metrics, Scope::Read];
 pub(crate) const ADD: &[Scope] = &[Scope::Work, Scope::Add];
 /// Claims, and reports of workers about their jobs.
 pub(crate) const CLAIM: &[Scope] = &[Scope::Work, Scope::Claim];

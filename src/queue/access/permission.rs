@@ -24,6 +24,8 @@ pub enum Scope {
     Admin,
     /// Download backups.
     Backup,
+    /// Read `/metrics`, which shows no data of jobs.
+    Metrics,
 }
 
 impl Scope {
@@ -37,6 +39,7 @@ impl Scope {
             Self::Work => "work",
             Self::Admin => "admin",
             Self::Backup => "backup",
+            Self::Metrics => "metrics",
         }
     }
 }
