@@ -134,3 +134,32 @@ async fn only_operators_read_the_audit() {
         site.send("GET", path, &headers[..1], b"").await.failed(403, "forbidden");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_of_one_job_is_audited_only_with_the_scope_manage() {
+    let site = start().await;
+    let calls = [
+        ("/work/send", json!({"work_id": "j", "topic": "yes", "value": "s3cr3t"})),
+        ("/work/change", json!({"work_id": "j", "payload": "s3cr3t"})),
+        ("/work/cancel", json!({"work_id": "j"})),
+        ("/work/retry", json!({"work_id": "j"})),
+    ];
+    site.add(json!({"work_id": "j"})).await;
+    for scope in ["work", "manage"] {
+        let token = site.call("/tokens", json!({"name": scope, "scopes": [scope]})).await;
+        let token = format!("Bearer {}", token["secret"].as_str().unwrap());
+        for (path, body) in &calls {
+            let headers = [("Authorization", token.as_str())];
+            let reply = site.send("POST", path, &headers, body.to_string().as_bytes()).await;
+            assert_eq!(reply.status, 200, "{path}: {}", reply.json());
+        }
+    }
+
+    for (path, _) in calls {
+        let call = audited(&site, |call| call["path"] == path).await;
+        assert_eq!((&call["caller"], &call["details"]["work_id"]), (&json!("manage"), &json!("j")));
+    }
+    let all = site.get("/audit").await.json();
+    assert_eq!(all["count"], 2 + 4, "{all}");
+    assert!(!all.to_string().contains("s3cr3t"), "{all}");
+}

@@ -191,12 +191,13 @@ fn jobs() -> Vec<Route> {
             .takes_idempotency_key()
             .returns::<AddBatchResponse>(),
         Route::new(Method::POST, "/work/cancel", CHANGE, jobs::cancel)
+            .audits_jobs(&["work_id"])
             .fails(&[Code::NotFound, Code::WrongState])
             .with_summary("Cancels an unfinished job. Its worker's token becomes invalid at once.")
             .takes::<CancelRequest>()
             .returns::<SettleResponse>(),
         Route::new(Method::POST, "/work/retry", CHANGE, retry::retry)
-            .audits_those_of_queues(&["queue", "state", "limit", "dry_run"])
+            .audits_jobs(&["work_id", "force", "queue", "state", "limit", "dry_run"])
             .fails(&[Code::NotFound, Code::WrongState, Code::IdConflict, Code::QueueFull])
             .with_summary("Retries one finished job, or several of a queue.")
             .takes::<RetryRequest>()
@@ -204,7 +205,7 @@ fn jobs() -> Vec<Route> {
             .takes_idempotency_key()
             .returns::<RetryResponse>(),
         Route::new(Method::POST, "/work/discard", CHANGE, dead_letters::discard)
-            .audits_those_of_queues(&["queue", "limit"])
+            .audits_jobs(&["work_id", "queue", "limit"])
             .fails(&[Code::NotFound, Code::WrongState, Code::IdConflict])
             .with_summary("Deletes one failed job, or those of a queue, oldest first.")
             .takes::<DiscardRequest>()
@@ -235,6 +236,7 @@ fn jobs() -> Vec<Route> {
             .query::<ListQuery>(&[FILTER_QUERY, &["limit", "consistency"]].concat())
             .returns::<ErrorsResponse>(),
         Route::new(Method::POST, "/work/change", CHANGE, bulk::change)
+            .audits_jobs(&["work_id"])
             .fails(CHANGES)
             .with_summary("Changes a job that no worker holds.")
             .takes::<ChangeRequest>()
@@ -433,12 +435,14 @@ fn steps() -> Vec<Route> {
             .takes::<WaitRequest>()
             .returns::<WaitResponse>(),
         Route::new(Method::POST, "/work/send", CHANGE, messages::send)
+            .audits_jobs(&["work_id", "topic"])
             .fails(&[Code::NotFound, Code::WrongState, Code::QueueFull, Code::PayloadTooLarge, Code::DiskFull, Code::MemoryFull])
             .with_summary("Adds a message to a job's mailbox, and wakes the job if it waits for the topic.")
             .takes::<SendRequest>()
             .takes_idempotency_key()
             .returns::<SendResponse>(),
         Route::new(Method::POST, "/work/wake", CHANGE, messages::wake)
+            .audits_jobs(&["work_id", "name"])
             .fails(&[Code::NotFound, Code::WrongState, Code::DiskFull, Code::MemoryFull])
             .with_summary("Ends a sleep that a job has reached.")
             .takes::<WakeRequest>()

@@ -11,8 +11,9 @@ pub(crate) enum AuditPolicy {
     Refusals,
     /// All calls, with these fields of their bodies.
     All(&'static [&'static str]),
-    /// Calls whose body names a queue, with these fields. They are about many jobs.
-    OfQueues(&'static [&'static str]),
+    /// Calls that change jobs, with these fields: those of an operator, and those whose body names a queue, which are about many
+    /// jobs. Programs' calls about single jobs would push all other records out.
+    OfJobs(&'static [&'static str]),
     /// Calls whose handler says that they change something, with these fields. Otherwise any token could push other records out.
     Changes(&'static [&'static str]),
 }
@@ -31,9 +32,9 @@ impl AuditDetails {
     pub(crate) fn new(audited: AuditPolicy) -> Self {
         let names = match audited {
             AuditPolicy::Refusals => &[],
-            AuditPolicy::All(names)
-            | AuditPolicy::OfQueues(names)
-            | AuditPolicy::Changes(names) => names,
+            AuditPolicy::All(names) | AuditPolicy::OfJobs(names) | AuditPolicy::Changes(names) => {
+                names
+            }
         };
         Self { names, found: OnceLock::new(), is_change: AtomicBool::new(false) }
     }

@@ -224,9 +224,9 @@ impl Route {
         Self { audited: Some(AuditPolicy::Changes(fields)), ..self }
     }
 
-    /// Brings the calls to the audit whose body names a queue.
-    pub(crate) fn audits_those_of_queues(self, fields: &'static [&'static str]) -> Self {
-        Self { audited: Some(AuditPolicy::OfQueues(fields)), ..self }
+    /// Brings the calls to the audit that an operator makes, or whose body names a queue.
+    pub(crate) fn audits_jobs(self, fields: &'static [&'static str]) -> Self {
+        Self { audited: Some(AuditPolicy::OfJobs(fields)), ..self }
     }
 
     /// The name in the braces of the route's path.

@@ -19,7 +19,7 @@ use crate::{
     http::{
         answer::{Response, X_QUEUE_REV},
         call::{AuditDetails, AuditPolicy, audit_text},
-        shared::ServerState,
+        shared::{Caller, ServerState},
     },
     queue::{AuditRecord, Rev, TokenRecord, WallMs},
     wire::Code,
@@ -34,6 +34,7 @@ const OF_RUN: &str = "DELETE /queues/run.";
 pub(super) struct AuditGuard {
     server: Arc<ServerState>,
     audited: AuditPolicy,
+    is_of_operator: bool,
     details: Arc<AuditDetails>,
     record: Option<AuditRecord>,
 }
@@ -65,7 +66,19 @@ impl AuditGuard {
             left_out: 0,
         };
         let details = Arc::new(AuditDetails::new(audited));
-        Self { server: Arc::clone(server), audited, details, record: Some(record) }
+        Self {
+            server: Arc::clone(server),
+            audited,
+            is_of_operator: false,
+            details,
+            record: Some(record),
+        }
+    }
+
+    /// Notes who makes the call.
+    pub(super) fn by(mut self, caller: &Caller) -> Self {
+        self.is_of_operator = caller.has_token_to_manage();
+        self
     }
 
     /// The fields to read in the request's body.
@@ -92,8 +105,8 @@ impl Drop for AuditGuard {
             AuditPolicy::Refusals => false,
             AuditPolicy::All(_) => !record.call.starts_with(OF_RUN),
             AuditPolicy::Changes(_) => self.details.is_change.load(Ordering::Relaxed),
-            AuditPolicy::OfQueues(_) => {
-                details.as_ref().is_some_and(|it| it.contains("\"queue\":"))
+            AuditPolicy::OfJobs(_) => {
+                self.is_of_operator || details.as_ref().is_some_and(|it| it.contains("\"queue\":"))
             }
         };
         if is_audited || record.is_refusal() {

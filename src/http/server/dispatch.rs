@@ -147,9 +147,9 @@ impl Dispatcher {
         let (route, mut response) = match found {
             Ok((RouteMatch { route, parameter }, caller)) => {
                 let (server, activity) = (Arc::clone(&self.server), Arc::clone(&activity));
-                let trace = route
-                    .audited
-                    .map(|audited| AuditGuard::begin(&server, &request, origin, audited));
+                let trace = route.audited.map(|audited| {
+                    AuditGuard::begin(&server, &request, origin, audited).by(&caller)
+                });
                 let details = trace.as_ref().map(AuditGuard::details);
                 let arrival =
                     AdmittedRequest { request, parameter, server, activity, peer, caller, details };

@@ -109,6 +109,14 @@ impl Caller {
         }
     }
 
+    /// Whether the caller has a token that allows `manage`, as operators do.
+    pub(crate) fn has_token_to_manage(&self) -> bool {
+        let has_token = self.token.is_some()
+            || self.file_scope.is_some()
+            || self.reach == AllowedAdminOrigin::Everywhere;
+        has_token && self.must_have(&[Scope::Manage]).is_ok()
+    }
+
     /// Whether the caller's token has the scope `backup` itself.
     pub(crate) fn may_back_up(&self) -> bool {
         self.permission().is_some_and(|permission| permission.scopes.contains(&Scope::Backup))
