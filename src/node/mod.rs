@@ -82,6 +82,6 @@ pub use schedules::{Calendar, InvalidRecurrence};
 pub use state::{
     Archive, ArchiveQuery, ArchiveStatus, ArchiveUnavailable, Backup, BackupContents, BackupError,
     BackupVerifier, DamagedPayloads, DurationHistogram, JobEventCounts, JobMetrics, JobRunTotals,
-    JobThroughput, NoArchive, OfflineQueue, RemovedJob, RestoreError, RestoreSummary, Series,
-    Statistics, TimeBucket, TimeCoverage, UsageDimension, Window, restore, verify_backup,
+    JobThroughput, NoArchive, OfflineQueue, QueueMetrics, RemovedJob, RestoreError, RestoreSummary,
+    Series, Statistics, TimeBucket, TimeCoverage, UsageDimension, Window, restore, verify_backup,
 };

@@ -121,8 +121,10 @@ async fn jobs_are_counted_by_queue_and_state() {
             ("queue_tombstones", 0.0),
             (r#"queue_jobs_added_total{queue="mail"}"#, 2.0),
             (r#"queue_jobs_completed_total{queue="mail"}"#, 0.0),
-            ("queue_job_wait_seconds_count", 1.0),
-            (r#"queue_job_wait_seconds_bucket{le="+Inf"}"#, 1.0),
+            (r#"queue_job_wait_seconds_count{queue="mail"}"#, 1.0),
+            (r#"queue_job_wait_seconds_count{queue="late"}"#, 0.0),
+            (r#"queue_job_wait_seconds_bucket{le="+Inf",queue="mail"}"#, 1.0),
+            (r#"queue_attempt_run_seconds_count{queue="mail"}"#, 0.0),
             ("queue_add_seconds_count", 3.0),
         ],
     );

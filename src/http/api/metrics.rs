@@ -18,8 +18,8 @@ use crate::{
     },
     node::{
         Consistency, EventMetrics, GossipMetrics, Handle, HistogramSnapshot, JobEventCounts,
-        JobMetrics, MemberRole, MemberState, MemoryUse, Metrics, Problem, ProblemCode, Status,
-        TokenExpiry,
+        JobMetrics, MemberRole, MemberState, MemoryUse, Metrics, Problem, ProblemCode,
+        QueueMetrics, Status, TokenExpiry,
     },
     queue::{DeadLettersView, JobState, QueueName, QueueTotals, Rev, State, Totals, WallMs},
 };
@@ -74,6 +74,36 @@ impl EncodeMetric for Histogram {
         let buckets: Vec<_> = bounds.zip(timings.counts).collect();
         let sum = timings.sum.as_secs_f64();
         encoder.encode_histogram::<NoLabelSet>(sum, timings.count(), &buckets, None)
+    }
+
+    fn metric_type(&self) -> MetricType {
+        MetricType::Histogram
+    }
+}
+
+/// A histogram with the label `queue`.
+#[derive(Debug, Default)]
+struct HistogramsByQueue(BTreeMap<String, HistogramSnapshot>);
+
+impl HistogramsByQueue {
+    /// A queue may have the name [`OTHER_QUEUES`], so a label can come twice.
+    fn add(&mut self, queue: &str, timings: &HistogramSnapshot) {
+        let all = self.0.entry(queue.to_owned()).or_default();
+        all.bounds_ms = timings.bounds_ms;
+        all.sum += timings.sum;
+        for (total, count) in all.counts.iter_mut().zip(timings.counts) {
+            *total += count;
+        }
+    }
+}
+
+impl EncodeMetric for HistogramsByQueue {
+    fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
+        for (queue, timings) in &self.0 {
+            let labels = [("queue", queue.as_str())];
+            Histogram(*timings).encode(encoder.encode_family(&labels)?)?;
+        }
+        Ok(())
     }
 
     fn metric_type(&self) -> MetricType {
@@ -370,10 +400,12 @@ fn register_jobs(registry: &mut Registry, totals: Totals, now: WallMs, Rev(rev):
 
 /// Registers what happened to the jobs since the node started.
 fn register_changes(registry: &mut Registry, metrics: &JobMetrics) {
-    let others = (OTHER_QUEUES.to_owned(), metrics.others);
-    let others = Some(others).filter(|(_, counts)| *counts != JobEventCounts::default());
-    let queues = metrics.queues.iter().map(|(queue, counts)| (queue.as_str().to_owned(), *counts));
-    let queues: Vec<_> = queues.chain(others).collect();
+    let has_others =
+        metrics.others.counts != JobEventCounts::default() || metrics.others.waited.count() > 0;
+    let others = has_others.then_some((OTHER_QUEUES, &metrics.others));
+    let queues = metrics.queues.iter().map(|(queue, metrics)| (queue.as_str(), metrics));
+    let queues: Vec<(&str, &QueueMetrics)> = queues.chain(others).collect();
+
     let counters: [(_, _, CountGetter); 7] = [
         ("jobs_added", "Jobs that were added", |counts| counts.added),
         ("jobs_completed", "Jobs that were completed", |counts| counts.completed),
@@ -391,15 +423,22 @@ fn register_changes(registry: &mut Registry, metrics: &JobMetrics) {
     ];
     for (name, help, count) in counters {
         let family = Family::<Labels<1>, Counter>::default();
-        for (queue, counts) in &queues {
-            family.get_or_create(&[("queue", queue.clone())]).inc_by(count(counts));
+        for &(queue, metrics) in &queues {
+            family.get_or_create(&[("queue", queue.to_owned())]).inc_by(count(&metrics.counts));
         }
         registry.register(name, help, family);
     }
+
+    let mut waited = HistogramsByQueue::default();
+    let mut ran = HistogramsByQueue::default();
+    for (queue, metrics) in queues {
+        waited.add(queue, &metrics.waited);
+        ran.add(queue, &metrics.ran);
+    }
     let help = "How long jobs waited for a worker after they were ready";
-    registry.register_with_unit("job_wait", help, Unit::Seconds, Histogram(metrics.waited));
+    registry.register_with_unit("job_wait", help, Unit::Seconds, waited);
     let help = "How long attempts ran until their worker completed or failed them";
-    registry.register_with_unit("attempt_run", help, Unit::Seconds, Histogram(metrics.ran));
+    registry.register_with_unit("attempt_run", help, Unit::Seconds, ran);
 }
 
 fn register_dead_letters(registry: &mut Registry, letters: &DeadLettersView) {

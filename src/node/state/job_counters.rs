@@ -64,14 +64,52 @@ impl JobEventCounts {
 /// What happened to the jobs until one moment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct JobMetrics {
-    /// The counters of each queue.
-    pub queues: BTreeMap<QueueName, JobEventCounts>,
-    /// The counters of all further queues together.
-    pub others: JobEventCounts,
+    /// The metrics of each queue.
+    pub queues: BTreeMap<QueueName, QueueMetrics>,
+    /// The metrics of all further queues together.
+    pub others: QueueMetrics,
+}
+
+/// What happened to the jobs of a queue until one moment.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct QueueMetrics {
+    /// The numbers of their changes.
+    pub counts: JobEventCounts,
     /// How long jobs waited for a worker after they were ready.
     pub waited: HistogramSnapshot,
     /// How long attempts ran that a worker completed or failed.
     pub ran: HistogramSnapshot,
+}
+
+/// Collects the [`QueueMetrics`].
+#[derive(Debug)]
+struct QueueCounters {
+    counts: JobEventCounts,
+    waited: Histogram,
+    ran: Histogram,
+}
+
+impl Default for QueueCounters {
+    fn default() -> Self {
+        let counts = JobEventCounts::default();
+        Self { counts, waited: Histogram::new(BOUNDS_MS), ran: Histogram::new(BOUNDS_MS) }
+    }
+}
+
+impl QueueCounters {
+    fn note(&mut self, transition: &Transition, waited_ms: Option<u64>) {
+        self.counts.note(transition);
+        if let Some(ms) = waited_ms {
+            self.waited.note(Duration::from_millis(ms));
+        }
+        if let Some(ms) = transition.reported_run_ms() {
+            self.ran.note(Duration::from_millis(ms));
+        }
+    }
+
+    fn metrics(&self) -> QueueMetrics {
+        QueueMetrics { counts: self.counts, waited: self.waited.timings(), ran: self.ran.timings() }
+    }
 }
 
 /// What happened between two checks of the queues, and may have left no trace in their counts.
@@ -102,15 +140,13 @@ impl RecentTraffic {
 #[derive(Debug)]
 pub(crate) struct JobCounters {
     started: WallMs,
-    waited: Histogram,
-    ran: Histogram,
     inner: Mutex<CounterState>,
 }
 
 #[derive(Debug, Default)]
 struct CounterState {
-    queues: BTreeMap<QueueName, JobEventCounts>,
-    others: JobEventCounts,
+    queues: BTreeMap<QueueName, QueueCounters>,
+    others: QueueCounters,
     /// The pending jobs that weren't ready when they were added, and since when they are. From log version 8 on, the state
     /// knows that time too, even after a restart.
     ready: BTreeMap<JobId, WallMs>,
@@ -120,8 +156,7 @@ struct CounterState {
 impl JobCounters {
     /// Counts entries that are stamped with `started` or later.
     pub(super) fn new(started: WallMs) -> Self {
-        let [waited, ran] = [Histogram::new(BOUNDS_MS), Histogram::new(BOUNDS_MS)];
-        Self { started, waited, ran, inner: Mutex::default() }
+        Self { started, inner: Mutex::default() }
     }
 
     /// Counts the transitions of an entry that was stamped with `at`. Returns for each transition how long its job waited, ms, if it
@@ -153,12 +188,8 @@ impl JobCounters {
                     .map(|ready| at.0.saturating_sub(ready.0))
             });
             if counts {
-                inner.counts(&transition.queue).note(transition);
+                inner.counters(&transition.queue).note(transition, waited_ms);
                 inner.recent.note(transition);
-                waited_ms.inspect(|ms| self.waited.note(Duration::from_millis(*ms)));
-                transition
-                    .reported_run_ms()
-                    .inspect(|ms| self.ran.note(Duration::from_millis(*ms)));
             }
             waited_ms
         };
@@ -178,7 +209,7 @@ impl JobCounters {
                 && let Some(queue) = state.outline(&job).and_then(|job| job.queue)
                 && state.wall() >= self.started
             {
-                self.lock().counts(&queue).attempts_failed += 1;
+                self.lock().counters(&queue).counts.attempts_failed += 1;
             }
         }
     }
@@ -196,12 +227,8 @@ impl JobCounters {
     /// The metrics so far.
     pub(crate) fn metrics(&self) -> JobMetrics {
         let inner = self.lock();
-        JobMetrics {
-            queues: inner.queues.clone(),
-            others: inner.others,
-            waited: self.waited.timings(),
-            ran: self.ran.timings(),
-        }
+        let queues = inner.queues.iter().map(|(queue, it)| (queue.clone(), it.metrics()));
+        JobMetrics { queues: queues.collect(), others: inner.others.metrics() }
     }
 
     fn lock(&self) -> MutexGuard<'_, CounterState> {
@@ -210,12 +237,12 @@ impl JobCounters {
 }
 
 impl CounterState {
-    fn counts(&mut self, queue: &QueueName) -> &mut JobEventCounts {
+    fn counters(&mut self, queue: &QueueName) -> &mut QueueCounters {
         if !self.queues.contains_key(queue) {
             if self.queues.len() >= QUEUES_MAX {
                 return &mut self.others;
             }
-            self.queues.insert(queue.clone(), JobEventCounts::default());
+            self.queues.insert(queue.clone(), QueueCounters::default());
         }
         self.queues.get_mut(queue).expect("it was just added")
     }
@@ -295,8 +322,8 @@ mod tests {
 
         fn metrics(&self) -> (JobEventCounts, HistogramSnapshot, HistogramSnapshot) {
             let metrics = self.job_counters.metrics();
-            let counts = metrics.queues.get(&queue("default")).copied().unwrap_or_default();
-            (counts, metrics.waited, metrics.ran)
+            let metrics = metrics.queues.get(&queue("default")).copied().unwrap_or_default();
+            (metrics.counts, metrics.waited, metrics.ran)
         }
     }
 
@@ -357,8 +384,8 @@ mod tests {
         let job_counters = JobCounters::new(WallMs(0));
         let mut inner = job_counters.lock();
         for number in 0..QUEUES_MAX + 5 {
-            inner.counts(&queue(&format!("q{number}"))).added += 1;
+            inner.counters(&queue(&format!("q{number}"))).counts.added += 1;
         }
-        assert_eq!((inner.queues.len(), inner.others.added), (QUEUES_MAX, 5));
+        assert_eq!((inner.queues.len(), inner.others.counts.added), (QUEUES_MAX, 5));
     }
 }

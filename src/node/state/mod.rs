@@ -28,7 +28,7 @@ pub(crate) use backup::Backups;
 pub use backup::{Backup, BackupError, BackupVerifier, DamagedPayloads};
 pub(crate) use failures::QueueAttemptFailureStreak;
 pub(crate) use held_memory::HeldMemory;
-pub use job_counters::{JobEventCounts, JobMetrics};
+pub use job_counters::{JobEventCounts, JobMetrics, QueueMetrics};
 pub(crate) use last_backup::LastBackup;
 pub(crate) use lease_losses::{LeaseLossNotifier, LeaseLossWatch, WORKER_GONE};
 pub(crate) use machine::Machine;
