@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
 use super::{ApiError, TAGS_MAX, fields::Fields, schema::with_work_ids};
-use crate::queue::{JobState, QueueName, ShareName, WorkType, WorkerId};
+use crate::queue::{JobState, QueueName, ShareName, StepName, WorkType, WorkerId};
 
 /// The longest text to search for, bytes.
 const TEXT_MAX: usize = 1024;
@@ -43,6 +43,9 @@ pub struct Past {
     /// Only jobs whose queue or share is paused (`true`), or only the others (`false`).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub paused: Option<bool>,
+    /// Only jobs that wait for a message in the receive of this name, or with `*` in any receive.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waiting_for: Option<StepName>,
     /// Only jobs whose latest attempt was by this worker.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node_id: Option<WorkerId>,
@@ -159,6 +162,7 @@ impl Past {
         [
             ("share", self.share.as_ref().map(ToString::to_string)),
             ("paused", self.paused.map(|it| it.to_string())),
+            ("waiting_for", self.waiting_for.as_ref().map(ToString::to_string)),
             ("node_id", self.node_id.as_ref().map(ToString::to_string)),
             ("error", text(&self.error)),
             ("error_group", self.error_group.map(|group| group.to_string())),
@@ -178,6 +182,7 @@ impl Past {
         Ok(Self {
             share: fields.name("share", ShareName::parse)?,
             paused: fields.boolean_parameter("paused")?,
+            waiting_for: fields.name("waiting_for", StepName::parse)?,
             node_id: fields.name("node_id", WorkerId::parse)?,
             error: text(fields, "error")?,
             error_group: error_group(fields)?,

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Reply, TestNode};
+use crate::support::{Reply, TestNode, ids};
 
 /// A server, and the claim of its job `j`.
 async fn started() -> (TestNode, Value) {
@@ -214,4 +214,28 @@ async fn a_failed_step_counts_as_a_failed_attempt() {
     let metrics = site.get("/metrics").await;
     let metrics = std::str::from_utf8(&metrics.body).unwrap();
     assert!(metrics.contains("queue_attempts_failed_total{queue=\"default\"} 2\n"), "{metrics}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_filter_selects_the_jobs_that_wait_for_a_message() {
+    let (site, work) = started().await;
+    site.settle("wait", &work, receive("approval", 600_000)).await;
+    let sleep = json!({"name": "nap", "workflow": true, "sleep": true, "timeout_ms": 600_000});
+    for (id, wait) in [("paying", receive("payment", 600_000)), ("sleeping", sleep)] {
+        site.add(json!({"work_id": id})).await;
+        site.settle("wait", &site.claim().await, wait).await;
+    }
+    site.add(json!({"work_id": "delayed", "delay_ms": "1h"})).await;
+
+    for (query, expected) in [
+        ("waiting_for=*", &["j", "paying"][..]),
+        ("waiting_for=approval", &["j"]),
+        ("waiting_for=nap", &[]),
+        ("waiting_for=*&state=pending", &[]),
+    ] {
+        let listed = site.get(&format!("/work/list?{query}")).await.json();
+        assert_eq!(ids(&listed["items"]), expected, "{query}");
+    }
+    let cancel = json!({"do": "cancel", "where": {"waiting_for": "payment"}});
+    assert_eq!(site.call("/work/bulk", cancel).await["work_ids"], json!(["paying"]));
 }

@@ -71,6 +71,7 @@ mod tests {
             past: Past {
                 share: None,
                 paused: None,
+                waiting_for: "*".parse().ok(),
                 node_id: WorkerId::parse("w1").ok(),
                 error: Some("no space & 100 %".into()),
                 error_group: Some(ErrorGroupId(0x1f)),

@@ -5,7 +5,7 @@ use clap::{ArgGroup, Args};
 use super::{clock_time::moment, values};
 use crate::{
     client::ListRequest,
-    queue::{JobState, QueueName, ShareName, WorkType, WorkerId},
+    queue::{JobState, QueueName, ShareName, StepName, WorkType, WorkerId},
     wire::{ErrorGroupId, JobFilter, Past},
 };
 
@@ -26,6 +26,9 @@ pub(crate) struct FilterArgs {
     /// Select jobs with this tag; may be repeated.
     #[arg(long = "tag", value_name = "KEY=VALUE", value_parser = values::tag)]
     tags: Vec<(String, String)>,
+    /// Select jobs that wait for a message in the receive of this name, or with `'*'` in any receive.
+    #[arg(long, value_name = "NAME", value_parser = StepName::parse)]
+    waiting_for: Option<StepName>,
     /// Select jobs that this worker holds or held last.
     #[arg(long, value_name = "WORKER", value_parser = WorkerId::parse)]
     worker: Option<WorkerId>,
@@ -62,6 +65,7 @@ pub(crate) fn job_or_filter() -> ArgGroup {
         "work_type",
         "share",
         "tags",
+        "waiting_for",
         "worker",
         "error",
         "error_group",
@@ -91,6 +95,7 @@ impl FilterArgs {
         Past {
             share: self.share.clone(),
             paused: None,
+            waiting_for: self.waiting_for.clone(),
             node_id: self.worker.clone(),
             error: self.error.clone(),
             error_group: self.error_group,

@@ -316,13 +316,16 @@ pub(crate) fn retry_jobs(jobs: wire::RetriedJobs) -> RetryJobs {
 
 pub(crate) fn filter(list: wire::ListQuery) -> Filter {
     let wire::ListQuery { queue, states, work_type, tags, past, .. } = list;
-    Filter { queue, states, work_type, tags, ..of_past(past) }
+    let receive = past.waiting_for.clone();
+    Filter { queue, states, work_type, tags, ..of_past(past) }.waiting_for(receive)
 }
 
 /// The filter that selects the jobs of a bulk action.
 pub(crate) fn filter_of(filter: wire::JobFilter) -> Filter {
     let wire::JobFilter { queue, states, work_type, tags, past } = filter;
-    Filter { queue, states, work_type, tags: tags.into_iter().collect(), ..of_past(past) }
+    let tags = tags.into_iter().collect();
+    let receive = past.waiting_for.clone();
+    Filter { queue, states, work_type, tags, ..of_past(past) }.waiting_for(receive)
 }
 
 fn of_past(past: wire::Past) -> Filter {

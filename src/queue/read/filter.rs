@@ -8,7 +8,7 @@ use std::{
 
 use crate::{
     AttemptEnd, JobId, JobNumber, JobState, PayloadBytes, QueueName, Rev, ShareName, State,
-    StoredPayload, WallMs, WorkType, WorkerId,
+    StepName, StoredPayload, WallMs, WorkType, WorkerId,
     index::{bit_set::SparseBitSet, counts::StateCounts},
     model::job::Job,
     read::{
@@ -37,6 +37,9 @@ pub struct Filter {
     pub is_paused: Option<bool>,
     /// Whether the job awaits a retry, or that of a step. Set it with [`Filter::retrying`].
     pub is_retrying: Option<bool>,
+    /// The name of the receive in which the job waits for a message, or [`Filter::ANY_RECEIVE`]. Set it with
+    /// [`Filter::waiting_for`].
+    pub waiting_for: Option<StepName>,
     /// Whether the job must be a moved dead letter.
     pub only_dead_letters: bool,
     /// Whether a blocked job must be one that a retry has left blocked. Only those can stop waiting for their dependencies.
@@ -258,6 +261,19 @@ impl State {
 }
 
 impl Filter {
+    /// The name that stands for every receive.
+    pub const ANY_RECEIVE: &str = "*";
+
+    /// Sets `waiting_for`, and narrows the states like [`Filter::retrying`].
+    #[must_use]
+    pub fn waiting_for(mut self, name: Option<StepName>) -> Self {
+        if name.is_some() && (self.states.is_empty() || self.states.contains(&JobState::Scheduled))
+        {
+            self.states = vec![JobState::Scheduled];
+        }
+        Self { waiting_for: name, ..self }
+    }
+
     /// Sets `is_retrying`, and narrows the states to match: a search uses their index, and a bulk action checks them again.
     #[must_use]
     pub fn retrying(mut self, is_retrying: Option<bool>) -> Self {
@@ -287,6 +303,7 @@ impl Filter {
             && (!self.only_retried_if_blocked
                 || job.phase.is_put_back()
                 || state.state_now(job) != JobState::Blocked)
+            && self.matches_wait(job, state)
             && (!self.only_dead_letters || job.dead_letter_of().is_some())
             && self
                 .work_type
@@ -300,6 +317,14 @@ impl Filter {
                     .is_some_and(|attempt| attempt.worker.as_str() == worker.as_str())
             })
             && self.matches_error(job, state)
+    }
+
+    fn matches_wait(&self, job: &Job, state: &State) -> bool {
+        let Some(wanted) = &self.waiting_for else { return true };
+        let Some((wait, saved)) = job.current_wait().zip(job.saved()) else { return false };
+        let is_named = wanted.as_str() == Self::ANY_RECEIVE || *wanted == wait.name;
+        let is_receive = saved.workflow().receive(&wait.name).is_some();
+        is_named && is_receive && state.state_now(job) == JobState::Scheduled
     }
 
     fn matches_times(&self, job: &Arc<Job>, state: &State) -> bool {
