@@ -26,7 +26,7 @@ use super::{
     request::{ATTEMPT_TIMEOUT, Backoff, RetryState},
     routing::Route,
     shared::Shared,
-    state::Machine,
+    state::{JobWatchers, Machine},
 };
 use crate::queue::{
     AccessControl, ClaimedJob, Command, CommandReply, JobId, Outcome, RankedClaim, RequestId, Rev,
@@ -271,12 +271,35 @@ impl Handle {
     /// Waits until a job has ended or is gone, `wait` has passed, or this node ends all waits ([`Handle::lets_wait`]).
     /// The caller then reads the job. Takes one of the slots for waiting calls.
     pub async fn ended(&self, job: &JobId, wait: Duration) -> Result<(), Unavailable> {
+        let watchers = self.shared().observers.job_ends();
+        self.watch_job(watchers, job, wait, |machine| machine.has_ended(job)).await
+    }
+
+    /// Like [`Handle::ended`], until `has_changed`. That is checked whenever the job's state or progress, or the state of one of
+    /// its children, may have changed.
+    pub async fn changed(
+        &self,
+        job: &JobId,
+        wait: Duration,
+        has_changed: impl Fn(&State) -> bool,
+    ) -> Result<(), Unavailable> {
+        let watchers = self.shared().observers.job_changes();
+        self.watch_job(watchers, job, wait, |machine| machine.whole().is_some_and(&has_changed))
+            .await
+    }
+
+    async fn watch_job(
+        &self,
+        watchers: &Arc<JobWatchers>,
+        job: &JobId,
+        wait: Duration,
+        is_over: impl Fn(&Machine) -> bool,
+    ) -> Result<(), Unavailable> {
         self.must_run()?;
         let (shared, wait_until) = (self.shared(), Instant::now() + wait);
         let slots = self.node().requests.admission().limits().ended;
-        let watch = shared.observers.job_ends().watch(job, slots);
-        let watch = watch.map_err(Unavailable::NotApplied)?;
-        while !shared.replica.look(|machine| machine.has_ended(job)) {
+        let watch = watchers.watch(job, slots).map_err(Unavailable::NotApplied)?;
+        while !shared.replica.look(&is_over) {
             tokio::select! {
                 biased;
                 () = shared.lifecycle.reached(Phase::Draining) => return Ok(()),

@@ -76,7 +76,7 @@ impl ReadQuery {
 }
 
 /// The query of `GET /work/get/{work_id}`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, JsonSchema)]
 #[non_exhaustive]
 pub struct GetQuery {
     /// The wait and the consistency.
@@ -84,6 +84,11 @@ pub struct GetQuery {
     pub read: ReadQuery,
     /// Whether the response has `dependencies` and `dependents`. Default: `false`.
     pub related: bool,
+    /// The `cursor` of the previous response, or `none` at first. With it, `wait_ms` waits for the job's next change instead of its
+    /// end: of its state, its progress, or the counts of its children.
+    pub after: Option<String>,
+    /// Whether to leave out the payload. Default: `false`.
+    pub omit_payload: bool,
 }
 
 impl GetQuery {
@@ -93,7 +98,9 @@ impl GetQuery {
         let mut fields = Fields::of_parameters(&parameters)?;
         let read = ReadQuery::of_fields(&mut fields)?;
         let related = query::flag(&mut fields, "related")?;
-        fields.finish_of::<Self>().map(|()| Self { read, related })
+        let after = fields.value("after", "the `cursor` of a response, or `none`")?;
+        let omit_payload = query::flag(&mut fields, "omit_payload")?;
+        fields.finish_of::<Self>().map(|()| Self { read, related, after, omit_payload })
     }
 }
 
@@ -336,6 +343,9 @@ pub struct GetResponse {
     /// The job's newest set of children. Absent if it has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub children: Option<ChildrenSummary>,
+    /// With `after`: the value of `after` that waits for the job's next change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cursor: Option<String>,
     /// The revision of this response.
     pub rev: Rev,
 }
@@ -349,14 +359,15 @@ impl<'de> Deserialize<'de> for GetResponse {
             dependents: Option<Vec<RelatedJob>>,
             saved: Option<SavedSummary>,
             children: Option<ChildrenSummary>,
+            cursor: Option<String>,
             rev: Rev,
         }
         let raw = Box::<RawValue>::deserialize(source)?;
         let custom = |error| <D::Error as serde::de::Error>::custom(error);
         let job = serde_json::from_str(raw.get()).map_err(custom)?;
-        let ExtraFields { dependencies, dependents, saved, children, rev } =
+        let ExtraFields { dependencies, dependents, saved, children, cursor, rev } =
             serde_json::from_str(raw.get()).map_err(custom)?;
-        Ok(Self { job, dependencies, dependents, saved, children, rev })
+        Ok(Self { job, dependencies, dependents, saved, children, cursor, rev })
     }
 }
 

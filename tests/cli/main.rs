@@ -43,5 +43,6 @@ mod terminal;
 mod top;
 mod trust;
 mod verbs;
+mod watch;
 mod worker;
 mod workflows;

@@ -65,5 +65,6 @@ mod unavailable;
 mod unique;
 mod waiting_heartbeats;
 mod wake;
+mod watch;
 mod workers;
 mod workflows;

@@ -303,6 +303,27 @@ impl Client {
         self.post("/work/cancel", &CancelRequest { work_id }).await
     }
 
+    /// Waits up to `wait` for the next change of a job's state, its progress or the counts of its children, and returns the job
+    /// without its payload. `cursor` is that of the previous response. Without one, or if the job has ended, it returns at once.
+    pub async fn watch(
+        &self,
+        work_id: &JobId,
+        cursor: Option<&str>,
+        wait: Duration,
+    ) -> Result<Answer<GetResponse>, ClientError> {
+        let after = cursor.unwrap_or("none");
+        let render = |wait: Duration| PreparedRequest {
+            path: format!(
+                "/work/get/{work_id}?after={after}&omit_payload=true&wait_ms={}",
+                milliseconds(wait.min(JOB_POLL_MAX))
+            ),
+            body: Bytes::new(),
+        };
+        let has_changed =
+            |it: &GetResponse| it.cursor.as_deref() != cursor || is_terminal(it.job.state);
+        self.poll(Method::GET, wait, &render, has_changed).await
+    }
+
     /// The whole job. With a `wait`, returns when the job has ended or the time is up. Meanwhile, the call
     /// [warns](Client::on_warning) within 15 seconds of each failed attempt, and of a move to a dead-letter queue.
     pub async fn get(

@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::value::RawValue;
 
+use super::watch;
 use crate::{
     cli::output::report::attempt_of,
     cli::{
@@ -51,10 +52,18 @@ pub(crate) struct GetArgs {
     #[arg(long, value_name = "DURATION", value_parser = config::duration,
           num_args = 0..=1, require_equals = true, default_missing_value = FOREVER)]
     wait: Option<Duration>,
+    /// Like `--wait`, and show the job's state, progress and children on stderr meanwhile.
+    #[arg(long, value_name = "DURATION", value_parser = config::duration, conflicts_with = "wait",
+          num_args = 0..=1, require_equals = true, default_missing_value = FOREVER)]
+    watch: Option<Duration>,
 }
 
 impl GetArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
+        if let Some(limit) = self.watch {
+            watch::until_ended(session, &self.work_id, limit).await?;
+            return show(session, &self.work_id, Some(Duration::ZERO)).await;
+        }
         show(session, &self.work_id, self.wait).await
     }
 }

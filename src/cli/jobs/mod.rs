@@ -20,4 +20,5 @@ pub(crate) mod retry;
 pub(crate) mod schedule;
 pub(crate) mod send;
 pub(crate) mod wake;
+mod watch;
 pub(crate) mod why;

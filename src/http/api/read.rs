@@ -3,6 +3,8 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use bytes::Bytes;
+use serde_json::json;
 use tokio::{task::yield_now, time::Instant};
 
 use super::history::found_in_archive;
@@ -14,12 +16,12 @@ use crate::{
     },
     node::{Consistency, ValueAtRevision},
     queue::{
-        JobId, JobOutline, RecordName, RecordVersion, Rev, SavedView, State, Totals, WallMs,
-        WorkerId,
+        JobId, JobOrTombstone, JobOutline, RecordName, RecordVersion, Rev, SavedView, State,
+        Totals, WallMs, WorkerId,
     },
     wire::{
-        ChildrenSummary, ForNodeResponse, Freshness, GetQuery, GetResponse, Job, RelatedJob,
-        WorkStatus,
+        ChildCounts, ChildrenSummary, ForNodeResponse, Freshness, GetQuery, GetResponse, Job,
+        RelatedJob, WorkStatus,
     },
 };
 
@@ -32,11 +34,10 @@ const DEPENDENTS_CHECKED_MAX: usize = 10_000;
 
 pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     let job = call.named("work_id", JobId::parse)?;
-    let GetQuery { read: query, related, .. } = GetQuery::parse(call.query.as_deref())?;
-    let wait = Duration::from_millis(query.wait_ms.unwrap_or(0));
-    let ValueAtRevision { value: seen, rev } =
-        when_ended(&call, &job, consistency(query.freshness), wait).await?;
+    let query = GetQuery::parse(call.query.as_deref())?;
+    let ValueAtRevision { value: seen, rev } = read_after_wait(&call, &job, &query).await?;
     let version = seen.as_ref().and_then(|seen| seen.version);
+    let cursor = query.after.is_some().then(|| cursor_of(seen.as_ref()));
     let (seen, saved) = seen.map(|seen| (seen.job, seen.saved)).unzip();
     let queue = seen.as_ref().and_then(views::queue_of).cloned();
     let found = match seen.map(views::job) {
@@ -48,10 +49,13 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
         return Err(Failure { rev: Some(rev), ..no_job(&job).into() });
     };
 
+    if query.omit_payload {
+        found.payload = None;
+    }
     if call.limits().is_some() && !found.depends_on.is_empty() {
         hide_foreign_dependencies(&call, &mut found).await?;
     }
-    let relatives = if related { Some(relatives(&call, &found).await?) } else { None };
+    let relatives = if query.related { Some(relatives(&call, &found).await?) } else { None };
     let (dependencies, dependents) = relatives.unzip();
     for attempt in &mut found.attempts {
         if let Some((name, is_sleep)) = saved.as_ref().and_then(|it| it.wait_after(attempt.token)) {
@@ -62,8 +66,8 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     let children = children
         .map(|(name, counts)| ChildrenSummary { name: name.clone(), counts: counts.into() });
     let saved = saved.as_ref().and_then(|saved| super::saved::summary(&found.work_id, saved));
-    let body = GetResponse { job: found, dependencies, dependents, saved, children, rev };
-    Ok(Reply::ok(&body).at(rev).seen(query.freshness).with_version(version))
+    let body = GetResponse { job: found, dependencies, dependents, saved, children, cursor, rev };
+    Ok(Reply::ok(&body).at(rev).seen(query.read.freshness).with_version(version))
 }
 
 /// Removes the ids of jobs that the caller may not see from a job that depends on them. A job may outlast its dependencies, so
@@ -122,14 +126,32 @@ fn read_job(state: &State, id: &JobId) -> Option<JobRead> {
     })
 }
 
-/// Reads a job that the caller may see. If the job hasn't ended, waits up to `wait` for its end and reads it again.
-async fn when_ended(
+/// Identifies what a watcher of the job has seen. It is the same on every server.
+fn cursor_of(seen: Option<&JobRead>) -> String {
+    let Some(JobRead { job: (JobOrTombstone::Job(job), _), saved, .. }) = seen else {
+        return "ended".to_owned();
+    };
+    let token = job.attempts.last().map(|attempt| attempt.token.0);
+    let children = saved.newest_set().map(|(name, counts)| (name, ChildCounts::from(counts)));
+    let summary = json!([job.state, token, job.waiting_for, children]);
+
+    let mut checksum = crc32fast::Hasher::new();
+    checksum.update(summary.to_string().as_bytes());
+    checksum.update(job.progress.as_deref().unwrap_or_default());
+    format!("{:08x}", checksum.finalize())
+}
+
+/// Reads a job that the caller may see. If the job hasn't ended, waits for its end or its next change, and reads it again.
+async fn read_after_wait(
     call: &Call,
     job: &JobId,
-    consistency: Consistency,
-    wait: Duration,
+    query: &GetQuery,
 ) -> Result<ValueAtRevision<Option<JobRead>>, Failure> {
-    let (handle, deadline) = (&call.server.handle, Instant::now() + wait);
+    let handle = &call.server.handle;
+    let consistency = consistency(query.read.freshness);
+    let deadline = Instant::now() + Duration::from_millis(query.read.wait_ms.unwrap_or(0));
+    let has_changed =
+        |seen: Option<&JobRead>| query.after.as_ref().is_some_and(|it| *it != cursor_of(seen));
     loop {
         // Reads before it waits, because only then the local replica is known to have the job.
         let mut view = handle.read(consistency, call.hold, |state| read_job(state, job)).await?;
@@ -139,9 +161,15 @@ async fn when_ended(
         });
         let is_over = view.value.as_ref().is_none_or(|seen| views::has_ended(&seen.job));
         let remaining = deadline.saturating_duration_since(Instant::now());
-        if is_over || remaining.is_zero() || !handle.lets_wait() {
+        if is_over || has_changed(view.value.as_ref()) || remaining.is_zero() || !handle.lets_wait()
+        {
             let payload = view.value.as_mut().and_then(|seen| views::payload_of(&mut seen.job));
-            handle.fill_payloads(payload.into_iter()).await?;
+            match payload {
+                Some(payload) if query.omit_payload => {
+                    *payload = Bytes::from_static(b"null").into()
+                }
+                payload => handle.fill_payloads(payload.into_iter()).await?,
+            }
             return Ok(view);
         }
         // Frees the job's memory during the wait: a job may have 1 MiB, and tens of thousands of
@@ -149,7 +177,13 @@ async fn when_ended(
         drop(view);
         call.activity.pass_end();
         let _slot = call.server.wait_limits.ended.take(&call.caller)?;
-        handle.ended(job, remaining).await?;
+        if query.after.is_some() {
+            handle
+                .changed(job, remaining, |state| has_changed(read_job(state, job).as_ref()))
+                .await?;
+        } else {
+            handle.ended(job, remaining).await?;
+        }
     }
 }
 

@@ -258,9 +258,9 @@ fn jobs() -> Vec<Route> {
             .returns::<HistoryResponse>(),
         Route::new(Method::GET, "/work/get/{work_id}", READ, read::get)
             .fails(&[Code::NotFound, Code::TooManyWaiters])
-            .with_summary("Shows a job. Can wait until it ends.")
+            .with_summary("Shows a job. Can wait until it ends or changes.")
             .of::<JobId>()
-            .query::<GetQuery>(&["wait_ms", "consistency", "related"])
+            .query::<GetQuery>(&["wait_ms", "consistency", "related", "after", "omit_payload"])
             .returns::<GetResponse>(),
         Route::new(Method::GET, "/work/why/{work_id}", READ, why::of_job)
             .fails(&[Code::NotFound])

@@ -178,6 +178,8 @@ impl StateMachine for Machine {
             (failures.asked(&entry), super::job_counters::step_errors(&entry));
         let losses = self.observers.losses();
         let orders = losses.expect(&entry);
+        let watchers = self.observers.job_changes();
+        let reports = (!watchers.is_empty()).then(|| super::job_watchers::progress_reports(&entry));
         let (wall, audited) = (entry.stamp.wall, self.state.audit().last());
         self.payloads.before_entry(&entry);
         let (applied, transitions) = self.state.apply_watched(entry);
@@ -185,6 +187,10 @@ impl StateMachine for Machine {
         self.observers.publish_size(self.footprint(), &self.state);
         if let Some(orders) = orders {
             losses.report(&orders, &transitions);
+        }
+        if let Some(reports) = reports {
+            let jobs = transitions.iter().map(|transition| &transition.job).chain(&reports);
+            watchers.wake_with_parents(jobs, &self.state);
         }
         let waited_ms = self.observers.job_counters().note(wall, &transitions, &applied.outcomes);
         self.observers.job_counters().note_steps(step_errors, &applied.outcomes, &self.state);
@@ -281,6 +287,7 @@ impl StateMachine for Machine {
         self.publish_deadlines();
         self.observers.publish_access(self.state.access());
         self.observers.job_ends().wake_all();
+        self.observers.job_changes().wake_all();
         self.observers.losses().respond_to_all();
         self.observers.job_counters().on_snapshot();
     }

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use super::{
     Archive, LeaseLossNotifier, PayloadStore, RemovedJob, failures::QueueAttemptFailureStreaks,
-    held_memory::HeldMemoryTotal, job_counters::JobCounters, job_ends::JobEndWatchers,
+    held_memory::HeldMemoryTotal, job_counters::JobCounters, job_watchers::JobWatchers,
 };
 use crate::{
     node::basics::Clock,
@@ -64,7 +64,8 @@ pub(crate) struct Observers {
     archive: Arc<dyn Archive>,
     waiters: Arc<dyn WaitingClaimNotifier>,
     listeners: Arc<dyn EventListeners>,
-    job_ends: Arc<JobEndWatchers>,
+    job_ends: Arc<JobWatchers>,
+    job_changes: Arc<JobWatchers>,
     losses: Arc<LeaseLossNotifier>,
     failures: QueueAttemptFailureStreaks,
     job_counters: JobCounters,
@@ -101,6 +102,7 @@ impl Observers {
             waiters,
             listeners,
             job_ends: Arc::default(),
+            job_changes: Arc::default(),
             losses: Arc::default(),
             failures: QueueAttemptFailureStreaks::default(),
             job_counters: JobCounters::new(WallMs(clock.wall_ms())),
@@ -144,8 +146,13 @@ impl Observers {
     }
 
     /// The calls that wait for a job to end.
-    pub(crate) fn job_ends(&self) -> &Arc<JobEndWatchers> {
+    pub(crate) fn job_ends(&self) -> &Arc<JobWatchers> {
         &self.job_ends
+    }
+
+    /// The calls that wait for a job's next change.
+    pub(crate) fn job_changes(&self) -> &Arc<JobWatchers> {
+        &self.job_changes
     }
 
     /// The workers that wait for news of lost jobs.
@@ -189,7 +196,10 @@ impl Observers {
         for change in &changes {
             match change {
                 Change::Ended { job, .. } => self.job_ends.wake(job),
-                Change::Purged { .. } => self.job_ends.wake_all(),
+                Change::Purged { .. } => {
+                    self.job_ends.wake_all();
+                    self.job_changes.wake_all();
+                }
                 _ => {}
             }
         }

@@ -502,6 +502,12 @@ impl State {
         })
     }
 
+    /// Returns the id of the job or batch that has added this job as a child.
+    pub fn parent_of(&self, id: &JobId) -> Option<JobId> {
+        let FoundJobOrTombstone::Job(job) = self.find(id)? else { return None };
+        JobId::parse(job.tags()?.get(crate::PARENT_TAG)?).ok()
+    }
+
     /// Returns the jobs that still wait for this job. The jobs of a purge that aren't cleared yet are among them, as cancelled.
     pub fn dependents(&self, id: &JobId) -> impl Iterator<Item = JobOutline> + use<'_> {
         let numbers = self.indexes.dependents.of(id);
