@@ -66,7 +66,7 @@ pub(crate) fn of_line(error: ClientError, lines: &[u64]) -> Failure {
             let item = format!("items[{}]: ", index.unwrap_or_default());
             let of_line =
                 |message: &str| format!("line {line}: {}", message.replacen(&item, "", 1));
-            failure.map_message(|message| of_line(&message)).with("line", line)
+            failure.map_message(of_line).with("line", line)
         }
         (None, [first, .., last]) => {
             failure.map_message(|message| format!("lines {first} to {last}: {message}"))

@@ -60,7 +60,7 @@ fn draw(bar: &ProgressBar, response: &GetResponse) {
 
 fn description(response: &GetResponse) -> String {
     let job = &response.job;
-    let mut parts = vec![state_name(job.state).to_string()];
+    let mut parts = vec![state_name(job.state)];
     parts.extend(job.waiting_for.iter().map(|name| format!("waiting for {name}")));
     if let Some(counts) = response.children.as_ref().map(|set| set.counts) {
         parts.push(format!(

@@ -166,7 +166,7 @@ async fn read_after_wait(
             let payload = view.value.as_mut().and_then(|seen| views::payload_of(&mut seen.job));
             match payload {
                 Some(payload) if query.omit_payload => {
-                    *payload = Bytes::from_static(b"null").into()
+                    *payload = Bytes::from_static(b"null").into();
                 }
                 payload => handle.fill_payloads(payload.into_iter()).await?,
             }

@@ -214,17 +214,6 @@ fn jobs() -> Vec<Route> {
             .takes_precondition()
             .takes_idempotency_key()
             .returns::<DiscardResponse>(),
-        Route::new(Method::GET, "/dead-letters", READ, dead_letters::get)
-            .with_summary("Shows how many failed jobs the cluster keeps beyond an hour, and the limits.")
-            .query::<ReadQuery>(&["consistency"])
-            .returns::<DeadLettersResponse>(),
-        Route::new(Method::PUT, "/dead-letters", MANAGE, dead_letters::set)
-            .audits(&["max_jobs", "max_bytes"])
-            .fails(&[Code::IdConflict])
-            .with_summary("Limits how many failed jobs the cluster keeps beyond an hour.")
-            .takes::<SetDeadLettersRequest>()
-            .takes_idempotency_key()
-            .returns::<DeadLettersResponse>(),
         Route::new(Method::GET, "/work/list", READ, list::list)
             .with_summary("Lists the jobs that meet all conditions, oldest or newest first, page by page.")
             .query::<PageQuery>(&[FILTER_QUERY, &["limit", "after", "consistency", "order", "brief", "preview", "retrying"]].concat())
@@ -282,6 +271,19 @@ fn jobs() -> Vec<Route> {
 
 fn retention() -> Vec<Route> {
     vec![
+        Route::new(Method::GET, "/dead-letters", READ, dead_letters::get)
+            .with_summary(
+                "Shows how many failed jobs the cluster keeps beyond an hour, and the limits.",
+            )
+            .query::<ReadQuery>(&["consistency"])
+            .returns::<DeadLettersResponse>(),
+        Route::new(Method::PUT, "/dead-letters", MANAGE, dead_letters::set)
+            .audits(&["max_jobs", "max_bytes"])
+            .fails(&[Code::IdConflict])
+            .with_summary("Limits how many failed jobs the cluster keeps beyond an hour.")
+            .takes::<SetDeadLettersRequest>()
+            .takes_idempotency_key()
+            .returns::<DeadLettersResponse>(),
         Route::new(Method::GET, "/retention", READ, retention::get)
             .with_summary("Shows how long the cluster keeps finished jobs and their ids.")
             .query::<ReadQuery>(&["consistency"])
