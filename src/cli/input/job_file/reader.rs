@@ -86,7 +86,7 @@ impl JobFile {
         let first = self.options.after_skipped(&self.input.beginning);
         match extension {
             _ if self.options.describes_table() => false,
-            _ if self.options.items.is_some() || first.is_empty() => true,
+            _ if self.options.items.is_some() => true,
             "json" | "jsonl" | "ndjson" => true,
             "csv" | "tsv" | "tab" => first.trim_start_matches('[').starts_with('{'),
             _ => first.starts_with(['{', '[']),
@@ -117,7 +117,11 @@ impl JobFile {
             options.separator.get_or_insert('\t');
         }
 
-        let Some(layout) = Layout::of(input, options)? else { return Ok(()) };
+        let Some(layout) = Layout::of(input, options)? else {
+            let reason =
+                "the first 1,000 lines have no header. If the file is JSON, add `--read-as json`";
+            return if input.is_whole() { Ok(()) } else { Err(ImportError::File(reason.into())) };
+        };
         let header = &layout.header;
         let is_named_table =
             extension == "csv" || options.describes_table() || options.read_as.is_some();

@@ -214,6 +214,15 @@ fn what_no_flag_can_settle_is_refused_with_its_cause() {
 }
 
 #[test]
+fn skipped_lines_hide_no_table() {
+    assert_eq!(payloads("- --skip 1", "Jobs\rto,n\rann,10\rbob,20\r").unwrap(), TWO_ROWS);
+
+    let late_header = format!("{}to,n\nann,10\n", "a long remark\n".repeat(10_000));
+    let error = payloads("a.csv --skip 1-10000", &late_header).unwrap_err();
+    assert!(error.contains("have no header"), "{error}");
+}
+
+#[test]
 fn each_job_knows_its_line() {
     for (text, lines) in [
         ("\r\na,b\r\nc,\"d\r\ne\"\r\n,\r\nf,g", [3, 6]),
