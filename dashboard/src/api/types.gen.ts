@@ -343,6 +343,7 @@ export type GetResponse = {
   attempts_lost?: number;
   changes?: Array<JobEdit>;
   children?: ChildrenSummary;
+  cursor?: string;
   dead_letter_of?: QueueName;
   dependencies?: Array<RelatedJob>;
   dependents?: Array<RelatedJob>;
@@ -456,6 +457,7 @@ export type JobFilter = {
   tags?: Record<string, string>;
   text?: string;
   unchanged_since_ms?: number;
+  waiting_for?: StepName;
   work_ids?: Array<JobId>;
   work_type?: WorkType;
 };
@@ -1424,6 +1426,7 @@ export interface Calls {
       tag?: Array<string>;
       share?: ShareName;
       paused?: boolean;
+      waiting_for?: StepName;
       node_id?: WorkerId;
       error?: string;
       error_group?: ErrorGroupId;
@@ -1455,6 +1458,7 @@ export interface Calls {
       tag?: Array<string>;
       share?: ShareName;
       paused?: boolean;
+      waiting_for?: StepName;
       node_id?: WorkerId;
       error?: string;
       error_group?: ErrorGroupId;
@@ -1476,6 +1480,8 @@ export interface Calls {
       wait_ms?: DurationMs;
       consistency?: Freshness;
       related?: boolean;
+      after?: string;
+      omit_payload?: boolean;
     };
     body: undefined;
     answer: GetResponse;
@@ -1488,6 +1494,7 @@ export interface Calls {
       tag?: Array<string>;
       share?: ShareName;
       paused?: boolean;
+      waiting_for?: StepName;
       node_id?: WorkerId;
       error?: string;
       error_group?: ErrorGroupId;
@@ -1595,7 +1602,7 @@ export const SCOPES: Record<keyof Calls, Scope[]> = {
   "POST /election/transfer": ["admin"],
   "GET /events": ["read"],
   "GET /lease/status": ["read"],
-  "GET /metrics": ["read"],
+  "GET /metrics": ["metrics","read"],
   "GET /openapi.json": ["read"],
   "GET /peers": ["read","claim"],
   "GET /queues": ["read"],
