@@ -357,7 +357,7 @@ fn a_total_is_refused_and_formatted_numbers_get_notes() {
         json!({"to": "a", "mass": "1.250E+01", "price": "$12.50", "zip": "01067"})
     );
     assert_eq!(jobs[1].1, json!({"to": "TOTAL", "price": "$12.50"}));
-    user.write("plain.csv", "title;price\n$9;1,5\nUp;2\nTotal Recall;3,5\n");
+    user.write("plain.csv", "title;price\n$9;1,5\nUp;2\nTotal Recall;4,5\n");
     assert_eq!(
         user.queue(&["add", "--file", "plain.csv"]).stderr.trim_end(),
         "note: line 1 is the header, with the payload fields `title`, `price`"

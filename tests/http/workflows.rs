@@ -237,5 +237,6 @@ async fn a_filter_selects_the_jobs_that_wait_for_a_message() {
         assert_eq!(ids(&listed["items"]), expected, "{query}");
     }
     let cancel = json!({"do": "cancel", "where": {"waiting_for": "payment"}});
-    assert_eq!(site.call("/work/bulk", cancel).await["work_ids"], json!(["paying"]));
+    site.call("/work/bulk", cancel).await;
+    assert_eq!(ids(&site.get("/work/list?state=cancelled").await.json()["items"]), ["paying"]);
 }

@@ -876,7 +876,7 @@ export type SchedulesResponse = {
   schedules: Array<Schedule>;
 };
 
-export type Scope = "read" | "add" | "claim" | "manage" | "work" | "admin" | "backup";
+export type Scope = "read" | "add" | "claim" | "manage" | "work" | "admin" | "backup" | "metrics";
 
 export type SendRequest = {
   key?: StepName;

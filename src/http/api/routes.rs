@@ -924,6 +924,6 @@ mod tests {
             routes.filter(|route| route.method != Method::GET && route.audited.is_none());
         let left_out: Vec<_> = changing.map(|route| route.path).collect();
         let of_jobs = |path: &&str| path.starts_with("/work/");
-        assert!(left_out.iter().all(of_jobs) && left_out.len() == 21, "{left_out:?}");
+        assert!(left_out.iter().all(of_jobs) && left_out.len() == 17, "{left_out:?}");
     }
 }

@@ -51,7 +51,7 @@ schemas! {
     /// What an access token allows.
     Scope {
         "type": "string",
-        "enum": ["read", "add", "claim", "manage", "work", "admin", "backup"],
+        "enum": ["read", "add", "claim", "manage", "work", "admin", "backup", "metrics"],
     }
     /// An idempotency key, which makes a call safe to retry.
     RequestId { "type": "string", "pattern": "^[A-Za-z0-9._:-]{1,128}$" }

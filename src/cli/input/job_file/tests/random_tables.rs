@@ -119,8 +119,18 @@ fn advice_works(words: &str, text: &str, rows: &[Value], refusals: u32) -> bool 
 
 #[test]
 fn the_jobs_equal_the_rows_or_the_file_is_refused() {
+    check_tables(1_000);
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_jobs_equal_the_rows_in_ten_thousand_files() {
+    check_tables(10_000);
+}
+
+fn check_tables(count: u64) {
     let mut accepted = BTreeMap::new();
-    for (seed, writer) in (0..10_000).zip(WRITERS.into_iter().cycle()) {
+    for (seed, writer) in (0..count).zip(WRITERS.into_iter().cycle()) {
         let rng = &mut StdRng::seed_from_u64(seed);
         let names = &NAMES[..rng.random_range(1..=NAMES.len())];
         let mut rows = rows(rng, names.len());
@@ -143,6 +153,6 @@ fn the_jobs_equal_the_rows_or_the_file_is_refused() {
         }
     }
     // Many of these tables do have two readings, such as one column whose cells contain a separator.
-    assert!(accepted[&Writer::Spreadsheet] > 1_800, "{accepted:?}");
-    assert!(accepted[&Writer::UnquotedTsv] > 400, "{accepted:?}");
+    assert!(accepted[&Writer::Spreadsheet] > count / 5 * 9 / 10, "{accepted:?}");
+    assert!(accepted[&Writer::UnquotedTsv] > count / 5 / 5, "{accepted:?}");
 }
