@@ -87,7 +87,8 @@ def test_a_bad_filter_finds_nothing(client):
 
 
 def test_a_time_zone_may_be_a_zone_info(client):
-    made = client.set_schedule("report", cron="@daily", time_zone=ZoneInfo("Europe/Berlin"))
+    made = client.set_schedule("zoned", cron="@daily", time_zone=ZoneInfo("Europe/Berlin"))
+    client.delete_schedule("zoned")
 
     assert made.time_zone == "Europe/Berlin"
 
