@@ -85,12 +85,17 @@ export async function press(scope, name) {
 export async function doubleClick(scope, name) {
   const target = button(scope, name);
   const { x, y } = await aimAt(target);
+  const page = target.page();
+  await page.evaluate(() => addEventListener("click", (event) => (window.clickedAt = event.timeStamp), { capture: true, once: true }));
   await target.click();
-  const clickedAt = Date.now();
   await sleep(200);
+
   // On a stalled machine the second click would come too late for the page's own timer, so it then has the system's click count.
-  await target.page().mouse.down({ clickCount: Date.now() - clickedAt < 300 ? 1 : 2 });
-  await target.page().mouse.up({ clickCount: Date.now() - clickedAt < 300 ? 1 : 2 });
+  // Only the page knows when the first click came, because `click()` may return much later.
+  const elapsedMs = await page.evaluate(() => performance.now() - window.clickedAt);
+  const clickCount = elapsedMs < 300 ? 1 : 2;
+  await page.mouse.down({ clickCount });
+  await page.mouse.up({ clickCount });
   lastPress = { x, y, at: Date.now() };
 }
 
