@@ -64,9 +64,9 @@ pub(crate) fn of_line(error: ClientError, lines: &[u64]) -> Failure {
         (Some(line), _) => {
             // The index in the request would mean nothing to the user.
             let item = format!("items[{}]: ", index.unwrap_or_default());
-            let of_line =
+            let with_line =
                 |message: &str| format!("line {line}: {}", message.replacen(&item, "", 1));
-            failure.map_message(of_line).with("line", line)
+            failure.map_message(with_line).with("line", line)
         }
         (None, [first, .., last]) => {
             failure.map_message(|message| format!("lines {first} to {last}: {message}"))

@@ -43,7 +43,7 @@ impl JobWatchers {
         let key = (job.clone(), watches.next);
         let notify = Arc::new(Notify::new());
         watches.by_job.insert(key.clone(), Arc::clone(&notify));
-        Ok(JobWatch { ends: Arc::clone(self), key, notify })
+        Ok(JobWatch { watchers: Arc::clone(self), key, notify })
     }
 
     /// Wakes all calls that wait for this job.
@@ -89,7 +89,7 @@ impl JobWatchers {
 /// A waiting call. Dropping it frees its slot.
 #[derive(Debug)]
 pub(crate) struct JobWatch {
-    ends: Arc<JobWatchers>,
+    watchers: Arc<JobWatchers>,
     key: (JobId, u64),
     notify: Arc<Notify>,
 }
@@ -104,7 +104,7 @@ impl JobWatch {
 
 impl Drop for JobWatch {
     fn drop(&mut self) {
-        self.ends.lock().by_job.remove(&self.key);
+        self.watchers.lock().by_job.remove(&self.key);
     }
 }
 

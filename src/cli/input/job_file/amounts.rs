@@ -50,13 +50,19 @@ impl Sums {
         }
 
         let label = row.filled().next().unwrap_or_default().to_lowercase();
-        let has_label = label.split([' ', ':', '-']).any(|word| TOTALS.contains(&word));
-        let is_total_word =
+        let is_only_total =
             ["total", "totals", "grand total"].contains(&label.trim_end_matches(':'));
+        if is_only_total && pairs().count() > 0 {
+            return true;
+        }
+        let mentions_total = label.split([' ', ':', '-']).any(|word| TOTALS.contains(&word));
+        if mentions_total && has_sum {
+            return true;
+        }
+
         let has_only_amounts = row.cells[0].is_empty() && row.filled().count() == pairs().count();
-        let is_no_chance = has_only_amounts && self.rows > 1
-            || self.rows > 2 && pairs().any(|(amount, _)| amount > 20.0);
-        has_sum && (has_label || is_last && is_no_chance && pairs().all(adds_up))
-            || is_total_word && pairs().count() > 0
+        let is_large = self.rows > 2 && pairs().any(|(amount, _)| amount > 20.0);
+        let is_unlikely_by_chance = is_large || has_only_amounts && self.rows > 1;
+        is_last && has_sum && pairs().all(adds_up) && is_unlikely_by_chance
     }
 }

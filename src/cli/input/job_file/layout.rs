@@ -56,8 +56,9 @@ impl Layout {
         let others = iter::from_fn(|| reader.next().ok()?).take(100);
         let mut titles: Vec<Row> = iter::once(first).chain(others).collect();
 
-        let kept = titles.iter().position(|row| options.keeps(row.line));
-        let mut rows = titles.split_off(count_titles(&titles).min(kept.unwrap_or(usize::MAX)));
+        let candidates = &titles[..count_titles(&titles)];
+        let count = candidates.iter().take_while(|row| !options.keeps(row.line)).count();
+        let mut rows = titles.split_off(count);
         let header = rows.remove(0);
         Ok(Some(Self { separator, titles, header, rows }))
     }
@@ -117,9 +118,9 @@ impl Layout {
         let has_spaces = header.text.contains(&format!("{separator} "));
         let words: usize = titles.iter().map(Row::words).sum();
         let is_name = words == titles.len() || title.text.starts_with(char::is_lowercase);
-        let may_be_single = title.cells.len() == 1 && (is_name || has_spaces);
-        let is_weak = may_be_single || words < 3 && header.filled().count() == 2;
-        titles.len() > TITLES_MAX || !is_set_off && is_weak && !stands_out(header, rows)
+        let may_be_one_column = title.cells.len() == 1 && (is_name || has_spaces);
+        let is_ambiguous = may_be_one_column || words < 3 && header.filled().count() == 2;
+        titles.len() > TITLES_MAX || !is_set_off && is_ambiguous && !stands_out(header, rows)
     }
 
     /// A row of names that is set off from the header, or stands out from the rows below it.
@@ -166,7 +167,7 @@ fn count_titles(rows: &[Row]) -> usize {
     let header = &rows[count];
     let has_width = |row: &Row| row.cells.len() == header.cells.len();
     let is_above_table =
-        header.follows_gap && count < 2 || rows[count + 1..].iter().take(1).any(has_width);
+        header.follows_gap && count < 2 || rows.get(count + 1).is_some_and(has_width);
     if header.filled().count() > 1 && (count == 0 || is_above_table) {
         return count;
     }

@@ -41,7 +41,9 @@ pub(super) fn survey(
             if let Some(next) = &mut next {
                 next.follows_gap |= row.follows_gap;
             }
-            misfits.extend((misfits.len() <= LISTED_MAX).then_some((row, problem)));
+            if misfits.len() <= LISTED_MAX {
+                misfits.push((row, problem));
+            }
             continue;
         }
 
@@ -59,36 +61,55 @@ pub(super) fn survey(
 /// The reason why a row is probably no job.
 fn problem(row: &Row, layout: &Layout, next: Option<&Row>) -> Option<&'static str> {
     let header = &layout.header;
-    let is_name = |cell: &str| header.filled().any(|name| name.eq_ignore_ascii_case(cell));
-    let is_header =
-        |row: &Row| row.filled().all(is_name) && row.filled().count() == header.filled().count();
-    let is_lone = |row: &Row| row.filled().count() == 1 && header.filled().count() > 1;
-    let is_count = |text: &str| text.starts_with(char::is_numeric) && text.contains(" row");
-    let is_last_remark = || {
-        let mut above = layout.rows.iter().filter(|it| it.line < row.line).peekable();
-        let is_below_values = above.peek().is_some() && above.all(|it| is_value(&it.cells[0]));
-        let is_prose = row.cells[0].contains(' ') && !is_value(&row.cells[0]);
-        row.filled().count() == 1
-            && is_prose
-            && (is_below_values || row.follows_gap && row.words() > 2)
-    };
+    if row.cells.len() > header.cells.len() {
+        return Some(
+            "has more cells than the header. Put a cell that contains the separator in quotes",
+        );
+    }
+    if row.cells.len() < header.cells.len() {
+        return Some(
+            "has fewer cells than the header. It may be a footer, the end of a cut-off file, or follow a line break in a cell without quotes",
+        );
+    }
+    if repeats(row, header) {
+        return Some(
+            "repeats the header. If these are joined files, their columns must be in the same order",
+        );
+    }
 
-    Some(if row.cells.len() > header.cells.len() {
-        "has more cells than the header. Put a cell that contains the separator in quotes"
-    } else if row.cells.len() < header.cells.len() {
-        "has fewer cells than the header. It may be a footer, the end of a cut-off file, or follow a line break in a cell without quotes"
-    } else if is_header(row) {
-        "repeats the header. If these are joined files, their columns must be in the same order"
-    } else if row.is_ruler()
-        || row.text.strip_prefix('(').is_some_and(is_count)
-        || is_lone(row)
-            && (next.is_some_and(is_header) || row.follows_gap && next.is_none_or(is_lone))
-        || next.is_none() && is_last_remark()
-    {
-        "looks like a footer, a ruler or a title"
-    } else {
-        return None;
-    })
+    let is_lone = |row: &Row| row.filled().count() == 1 && header.filled().count() > 1;
+    let is_title = is_lone(row) && next.is_some_and(|next| repeats(next, header));
+    let is_footer = is_lone(row) && row.follows_gap && next.is_none_or(is_lone);
+    let is_last_remark = next.is_none() && is_remark(row, layout);
+    if row.is_ruler() || is_row_count(row) || is_title || is_footer || is_last_remark {
+        return Some("looks like a footer, a ruler or a title");
+    }
+    None
+}
+
+/// Whether a row has the header's names, in any order.
+fn repeats(row: &Row, header: &Row) -> bool {
+    let is_name = |cell: &str| header.filled().any(|name| name.eq_ignore_ascii_case(cell));
+    row.filled().all(is_name) && row.filled().count() == header.filled().count()
+}
+
+/// Whether a row is like the `(2 rows)` of an SQL shell.
+fn is_row_count(row: &Row) -> bool {
+    let Some(text) = row.text.strip_prefix('(') else { return false };
+    text.starts_with(char::is_numeric) && text.contains(" row")
+}
+
+/// Whether a row's only text is prose, below a column of values or an empty row.
+fn is_remark(row: &Row, layout: &Layout) -> bool {
+    let text = &row.cells[0];
+    if row.filled().count() != 1 || !text.contains(' ') || is_value(text) {
+        return false;
+    }
+
+    let mut above = layout.rows.iter().filter(|it| it.line < row.line).peekable();
+    let is_below_values = above.peek().is_some() && above.all(|it| is_value(&it.cells[0]));
+    let is_set_off = row.follows_gap && row.words() > 2;
+    is_below_values || is_set_off
 }
 
 /// Only the first column may lack a name, if it has row numbers, as from pandas and R.
