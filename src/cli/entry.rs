@@ -39,8 +39,8 @@ pub fn main() -> ExitCode {
 /// Does the same with another disk and other clocks beneath `serve`, for fault injection.
 pub fn main_over(platform: SystemInterfaces) -> ExitCode {
     let arguments: Vec<OsString> = std::env::args_os().collect();
-    if arguments.get(1).is_some_and(|command| command == "serve") {
-        // Parsing the arguments would touch 4 MiB of huge pages.
+    if arguments.get(1).is_some_and(|command| command == "serve" || command == "add") {
+        // Parsing the arguments would touch 4 MiB of huge pages, and an import 10 MiB more than it uses.
         allocator::stop_huge_pages();
     }
     let environment = ProcessEnvironment::of_this_process();

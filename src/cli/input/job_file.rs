@@ -27,7 +27,7 @@ pub(crate) use self::{
     input::{open, temporary_file},
     options::FileOptions,
     parsed_job::{IF_DATA, ParsedJob},
-    reader::{JobFile, JobReader},
+    reader::{JobFile, JobReader, RawJob},
 };
 use crate::cli::output::report::print_stderr;
 

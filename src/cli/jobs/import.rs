@@ -49,7 +49,7 @@ use crate::{
 };
 
 /// How many requests to prepare ahead.
-const BATCHES_READ_AHEAD: usize = 8;
+const BATCHES_READ_AHEAD: usize = 4;
 
 /// Checks an import's id. With `-` and a line number after it, it has to be a valid job id.
 pub(super) fn import_id(text: &str) -> Result<String, String> {

@@ -33,7 +33,6 @@ enum Column {
 }
 
 /// The columns of a table.
-#[derive(Clone)]
 pub(super) struct Columns {
     each: Vec<Column>,
     separator: char,

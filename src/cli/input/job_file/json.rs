@@ -34,34 +34,49 @@ pub(super) struct ObjectReader<R> {
     options: FileOptions,
 }
 
+/// A valid JSON value, which may still be no valid job.
+pub(super) struct RawObject {
+    line: u64,
+    in_line: u64,
+    pub(super) text: Vec<u8>,
+    is_payload_only: bool,
+}
+
+impl RawObject {
+    pub(super) fn parse(&self) -> Result<ParsedJob, ImportError> {
+        let job = if !self.text.starts_with(b"{") {
+            Err(r#"is no JSON object. Write any other payload as `{"payload": …}`"#.to_owned())
+        } else if self.is_payload_only {
+            job_with_payload(&self.text).map_err(|error| error.error)
+        } else {
+            AddRequest::parse(&self.text).map_err(|error| format!("{} {IF_DATA}", error.error))
+        };
+        let job = job.map_err(|reason| ImportError::at(self.line, reason))?;
+        Ok(ParsedJob { line: self.line, in_line: self.in_line, bytes: self.text.len(), job })
+    }
+}
+
 impl<R: BufRead> ObjectReader<R> {
     pub(super) fn new(source: R, options: &FileOptions) -> Self {
         let options = options.clone();
         Self { source, text: Vec::new(), taken: 0, line: 1, in_line: 0, list: None, options }
     }
 
-    /// Returns the next job; `None` at the end.
-    pub(super) fn next(&mut self) -> Result<Option<ParsedJob>, ImportError> {
+    /// Returns the next value; `None` at the end.
+    pub(super) fn next(&mut self) -> Result<Option<RawObject>, ImportError> {
         if !self.reach_value()? {
             let reason = "the list that begins here has no end: the file is cut off";
             return self.list.map_or(Ok(None), |line| Err(ImportError::at(line, reason)));
         }
         let bytes = self.length_of_value()?;
-        let value = &self.text[self.taken..][..bytes];
-        let is_object = value.starts_with(b"{");
-        let job = match self.options.payload_only {
-            true if is_object => job_with_payload(value).map_err(|error| error.error),
-            _ if is_object => {
-                AddRequest::parse(value).map_err(|it| format!("{} {IF_DATA}", it.error))
-            }
-            _ => {
-                Err(r#"is no JSON object. Write any other payload as `{"payload": …}`"#.to_owned())
-            }
-        };
-        let job = job.map_err(|reason| ImportError::at(self.line, reason))?;
 
         self.in_line += 1;
-        let found = ParsedJob { line: self.line, in_line: self.in_line, bytes, job };
+        let found = RawObject {
+            line: self.line,
+            in_line: self.in_line,
+            text: self.text[self.taken..][..bytes].to_vec(),
+            is_payload_only: self.options.payload_only,
+        };
         self.take(bytes);
         Ok(Some(found))
     }
@@ -126,9 +141,9 @@ impl<R: BufRead> ObjectReader<R> {
 
     fn take(&mut self, length: usize) {
         let taken = &self.text[self.taken..self.taken + length];
-        let breaks = taken.split(|byte| *byte == b'\n').skip(1).count() as u64;
-        if breaks > 0 {
-            (self.line, self.in_line) = (self.line + breaks, 0);
+        if taken.contains(&b'\n') {
+            self.line += taken.split(|byte| *byte == b'\n').skip(1).count() as u64;
+            self.in_line = 0;
         }
         self.taken += length;
     }
@@ -174,7 +189,7 @@ mod tests {
         let mut objects = ObjectReader::new(text.as_bytes(), &FileOptions::default());
         let mut found = Vec::new();
         loop {
-            match objects.next() {
+            match objects.next().and_then(|raw| raw.as_ref().map(RawObject::parse).transpose()) {
                 Ok(Some(ParsedJob { line, in_line, job, .. })) => {
                     found.push((line, in_line, job.payload.unwrap().get().to_owned()));
                 }
@@ -215,7 +230,7 @@ mod tests {
         for size in 1..object.len() {
             let source = io::BufReader::with_capacity(size, object.as_bytes());
             let found = ObjectReader::new(source, &FileOptions::default()).next().unwrap().unwrap();
-            assert_eq!(found.job.payload.unwrap().get(), object);
+            assert_eq!(found.parse().unwrap().job.payload.unwrap().get(), object);
         }
     }
 

@@ -1,6 +1,6 @@
 //! Finds the format of a file, checks it as a whole, and reads its jobs.
 
-use std::{fs::File, path::Path};
+use std::{fs::File, path::Path, sync::Arc};
 
 use indicatif::ProgressBar;
 
@@ -8,11 +8,11 @@ use super::{
     columns::{Columns, quoted},
     error::{ImportError, visible},
     input::{Input, Text},
-    json::{self, ObjectReader},
+    json::{self, ObjectReader, RawObject},
     layout::{Layout, ONE_PER_LINE},
     options::{FileFormat, FileOptions},
     parsed_job::{ParsedJob, job_with_payload},
-    rows::RowReader,
+    rows::{Row, RowReader},
     survey::survey,
     wrappers,
 };
@@ -22,7 +22,7 @@ pub(crate) struct JobFile {
     input: Input,
     options: FileOptions,
     /// `None` unless it is a table.
-    columns: Option<Columns>,
+    columns: Option<Arc<Columns>>,
     /// What the user should know about how the file is read.
     pub(super) notes: Vec<String>,
 }
@@ -33,7 +33,15 @@ pub(crate) struct JobReader(Source);
 enum Source {
     Objects(ObjectReader<Text>),
     /// Without columns, each line is a payload.
-    Rows(RowReader<Text>, Option<Columns>),
+    Rows(RowReader<Text>, Option<Arc<Columns>>),
+}
+
+/// The text of one job, which any thread can parse.
+pub(crate) struct RawJob(Content);
+
+enum Content {
+    Object(RawObject),
+    Row(Row, Option<Arc<Columns>>),
 }
 
 impl JobFile {
@@ -145,7 +153,7 @@ impl JobFile {
         let mut columns = columns.map_err(|reason| ImportError::at(header.line, reason))?;
         notes.push(format!("line {} is the header, with {}", header.line, columns.description()));
         notes.extend(columns.set_types(&surveys));
-        self.columns = Some(columns);
+        self.columns = Some(Arc::new(columns));
         Ok(())
     }
 }
@@ -153,19 +161,44 @@ impl JobFile {
 impl JobReader {
     /// Returns the next job; `None` at the end.
     pub(crate) fn next(&mut self) -> Result<Option<ParsedJob>, ImportError> {
-        let (rows, columns) = match &mut self.0 {
-            Source::Objects(objects) => return objects.next(),
-            Source::Rows(rows, columns) => (rows, columns),
+        self.next_raw()?.as_ref().map(RawJob::parse).transpose()
+    }
+
+    /// Returns the next job without parsing it; `None` at the end.
+    pub(crate) fn next_raw(&mut self) -> Result<Option<RawJob>, ImportError> {
+        let content = match &mut self.0 {
+            Source::Objects(objects) => objects.next()?.map(Content::Object),
+            Source::Rows(rows, columns) => {
+                rows.next()?.map(|row| Content::Row(row, columns.clone()))
+            }
         };
-        let Some(row) = rows.next()? else { return Ok(None) };
+        Ok(content.map(RawJob))
+    }
+}
+
+impl RawJob {
+    /// The length of its text.
+    pub(crate) fn bytes(&self) -> usize {
+        match &self.0 {
+            Content::Object(object) => object.text.len(),
+            Content::Row(row, _) => row.text.len(),
+        }
+    }
+
+    /// Fails if it isn't a valid job.
+    pub(crate) fn parse(&self) -> Result<ParsedJob, ImportError> {
+        let (row, columns) = match &self.0 {
+            Content::Object(object) => return object.parse(),
+            Content::Row(row, columns) => (row, columns),
+        };
         let job = match columns {
-            Some(columns) => columns.job(&row),
+            Some(columns) => columns.job(row),
             None => job_with_payload(quoted(&row.cells[0]).as_bytes()).map_err(|error| error.error),
         };
         let job = job.map_err(|reason| ImportError::at(row.line, reason))?;
         let bytes =
             row.text.len().max(job.payload.as_ref().map_or(0, |payload| payload.get().len()));
-        Ok(Some(ParsedJob { line: row.line, in_line: 1, bytes, job }))
+        Ok(ParsedJob { line: row.line, in_line: 1, bytes, job })
     }
 }
 
