@@ -10,6 +10,8 @@
 //! entry counts twice, because it is written to the log and then to a snapshot or the machine's files. So there is always space
 //! for the snapshot that frees the log. The owner of the replica must keep the state itself small enough for the disk.
 
+mod compaction;
+
 use std::{
     io,
     sync::{

@@ -49,6 +49,26 @@ pub enum ReadError {
     NoSpace,
 }
 
+/// The reason why old files may remain after [`crate::Replica::compact`]. You can try again.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum CompactError {
+    /// The replica has stopped.
+    #[error("this replica has stopped")]
+    Stopped,
+    /// The disk has no space for a new segment or a snapshot.
+    #[error("the disk has no space for a snapshot")]
+    NoSpace,
+    /// The log has entries that weren't committed and applied in time.
+    #[error("the last entries of the log weren't applied in time")]
+    NotApplied,
+    /// Old segments of the log weren't deleted in time.
+    #[error("the old log is still in use, probably by a follower that is catching up")]
+    LogInUse,
+    /// An older or unfinished snapshot wasn't deleted in time.
+    #[error("an older or unfinished snapshot is still on the disk")]
+    SnapshotRemains,
+}
+
 /// The reason why a call to a peer has no response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {

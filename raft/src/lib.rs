@@ -69,7 +69,7 @@ pub use change::{
 pub use consensus::NOISY_LOG_TARGET;
 pub use directory::is_in_cluster;
 pub use disk::{Disk, DiskSpace, File, read_exact_at};
-pub use error::{CallError, OpenError, ProposeError, ReadError};
+pub use error::{CallError, CompactError, OpenError, ProposeError, ReadError};
 pub use fence::{Divergence, ReplicaSummary};
 pub use histogram::{Histogram, HistogramSnapshot};
 pub use history::HASHES_MAX;

@@ -28,10 +28,10 @@ use tokio::{
 };
 
 use crate::{
-    CallError, CallHandler, ChangeError, ChangeState, Divergence, Environment, JoinStatus,
-    LogIndex, Obstacle, OpenError, Options, Peer, PeerId, Progress, ProposeError, ReadError,
-    ReplicaSummary, ReplicationStatus, Role, SnapshotTransfer, StateMachine, Status, VoterChange,
-    VoterLag,
+    CallError, CallHandler, ChangeError, ChangeState, CompactError, Divergence, Environment,
+    JoinStatus, LogIndex, Obstacle, OpenError, Options, Peer, PeerId, Progress, ProposeError,
+    ReadError, ReplicaSummary, ReplicationStatus, Role, SnapshotTransfer, StateMachine, Status,
+    VoterChange, VoterLag,
     bootstrap::Bootstrapper,
     catch_up::Transfers,
     change::{ChangePermit, ChangeRunner, ChangeTracker, transfer},
@@ -538,6 +538,17 @@ impl<S: StateMachine> Replica<S> {
     /// [`ReadError::Stopped`], [`ReadError::NoSpace`], or [`ReadError::NoQuorum`] if nothing has been applied yet.
     pub async fn snapshot(&self) -> Result<LogIndex, ReadError> {
         self.inner.snapshot().await
+    }
+
+    /// Replaces the log and the snapshot with a new snapshot. When it returns, no segment has an entry that was in the log before
+    /// the call, and no snapshot has an earlier state. Followers that lack those entries and don't respond will need a snapshot.
+    /// `timeout` limits the wait before the snapshot and the wait after it, but not the time to write it.
+    ///
+    /// # Errors
+    /// See [`CompactError`].
+    pub async fn compact(&self, timeout: Duration) -> Result<(), CompactError> {
+        let compaction = self.inner.space_manager.compact(&self.inner.raft, timeout).boxed();
+        self.inner.in_scope(compaction).await
     }
 
     /// Stops the replica. After this returns, no proposal is accepted, the log is synced, and the port is free.

@@ -790,3 +790,48 @@ fn zeros_are_written_ahead_of_small_records_only() {
     let entries = log.read(0..4, u64::MAX).unwrap();
     assert!(entries.iter().map(|entry| &entry.bytes[..]).eq(texts.iter().map(String::as_bytes)));
 }
+
+// Claim: the segment ends after the records that still wait for the disk, and not before them.
+#[tokio::test(start_paused = true)]
+async fn an_ended_segment_has_all_queued_entries_and_is_deleted_with_them() {
+    let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 7));
+    let (log, _) = open_as(&disk, LARGE).unwrap();
+    write_now(&log, vec![vote("v"), append(0, "written")]).unwrap();
+    let old = *log.segments().end();
+
+    disk.set_delay(Duration::from_millis(10));
+    log.write(vec![append(1, "queued")], drop);
+    let (done, ended) = tokio::sync::oneshot::channel();
+    log.end_segment(move |result| done.send(result).unwrap());
+    ended.await.unwrap().unwrap();
+    disk.set_delay(Duration::ZERO);
+    write_now(&log, vec![append(2, "later")]).unwrap();
+    assert_eq!(log.segments(), old..=old + 1);
+    assert_eq!(log.last_index_before(old + 1), Some(1));
+
+    write_now(&log, vec![purge(1)]).unwrap();
+    drop(log);
+    disk.crash(1);
+    assert_eq!(disk.list(dir()).unwrap(), [segment(old + 1)]);
+    let (log, recovered) = open_as(&disk, LARGE).unwrap();
+    let expected = LogContents::after(&[vote("v"), purge(1), append(2, "later")]);
+    assert_eq!(LogContents::of(&log, &recovered), expected);
+}
+
+#[test]
+fn ending_a_segment_deletes_those_whose_entries_were_purged_or_replaced() {
+    for removal in [purge(1), Record::TruncateFrom(1)] {
+        let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 7));
+        let (log, _) = open_as(&disk, LARGE).unwrap();
+        let records = vec![vote("v"), append(0, "a"), append(1, "b"), purge(0), removal];
+        write_now(&log, records.clone()).unwrap();
+        let old = *log.segments().end();
+
+        log.end_segment(Result::unwrap);
+        drop(log);
+        disk.crash(1);
+        assert_eq!(disk.list(dir()).unwrap(), [segment(old + 1)]);
+        let (log, recovered) = open_as(&disk, LARGE).unwrap();
+        assert_eq!(LogContents::of(&log, &recovered), LogContents::after(&records));
+    }
+}

@@ -16,7 +16,7 @@ use tokio::{
 use ulid::Ulid;
 
 use super::{
-    CallerId, Limits,
+    CallerId, CompactionError, Limits,
     basics::{NotAppliedReason, Phase, Unavailable},
     claim::claimed_by,
     members::Gossip,
@@ -457,6 +457,25 @@ impl Handle {
             raft::ReadError::NoSpace => Unavailable::NotApplied(NotAppliedReason::DiskFull),
             _ => Unavailable::NotApplied(NotAppliedReason::NotReady),
         })
+    }
+
+    /// Rewrites this node's files without the data of the jobs that were discarded before the call. It may take minutes, and the
+    /// caller sets the timeout. The compaction continues if the future is dropped.
+    ///
+    /// # Errors
+    /// Like [`Handle::read`]. The inner error is the reason why such data may remain.
+    pub async fn compact(
+        &self,
+        hold: Duration,
+    ) -> Result<Result<(), CompactionError>, Unavailable> {
+        self.read(Consistency::Linearizable, hold, |_| ()).await?;
+
+        let stopping = Unavailable::NotApplied(NotAppliedReason::ShuttingDown);
+        tokio::select! {
+            biased;
+            result = self.node().compactor.request() => result.map_err(|_| stopping),
+            () = self.shared().lifecycle.reached(Phase::Stopping) => Err(stopping),
+        }
     }
 }
 

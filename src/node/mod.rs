@@ -19,6 +19,7 @@
 
 mod basics;
 mod claim;
+mod compaction;
 mod events;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
@@ -47,6 +48,7 @@ pub(crate) use basics::{Allowance, CallerId, SharedLimit};
 pub use basics::{
     Clock, MachineClock, NotAppliedReason, OpenError, RaftRuntimeChoice, RemedyCommand, Unavailable,
 };
+pub use compaction::CompactionError;
 pub use events::{
     Event, EventId, EventKind, EventMetrics, Gap, GapReason, KEPT_FOR, Listener, MemberChange,
 };
@@ -80,8 +82,9 @@ pub use request::{LaneLoad, Limits};
 pub use routing::LeaderChange;
 pub use schedules::{Calendar, InvalidRecurrence};
 pub use state::{
-    Archive, ArchiveQuery, ArchiveStatus, ArchiveUnavailable, Backup, BackupContents, BackupError,
-    BackupVerifier, DamagedPayloads, DurationHistogram, JobEventCounts, JobMetrics, JobRunTotals,
-    JobThroughput, NoArchive, OfflineQueue, QueueMetrics, RemovedJob, RestoreError, RestoreSummary,
-    Series, Statistics, TimeBucket, TimeCoverage, UsageDimension, Window, restore, verify_backup,
+    Archive, ArchivePage, ArchivePosition, ArchiveQuery, ArchiveSearch, ArchiveStatus,
+    ArchiveUnavailable, Backup, BackupContents, BackupError, BackupVerifier, DamagedPayloads,
+    DurationHistogram, JobEventCounts, JobMetrics, JobRunTotals, JobThroughput, NoArchive,
+    OfflineQueue, QueueMetrics, RemovedJob, RestoreError, RestoreSummary, Series, Statistics,
+    TimeBucket, TimeCoverage, UsageDimension, Window, restore, verify_backup,
 };

@@ -122,6 +122,7 @@ impl Node {
             gossip_watch: gossip.clone().map(gossip_watch),
             archive: ArchiveReads::of(archive),
             logs: JobLogs::start(&shared, &health, logs),
+            compactor: Arc::default(),
             backups,
             payloads: Arc::new(PayloadRepair::new(&shared)),
             queues: Arc::new(QueueMonitor::new(clock(), replica(), Arc::clone(&shared.observers))),
@@ -198,6 +199,7 @@ fn start(node: &Node, folder: Arc<PayloadFolder>) {
     }
     life.spawn_until_stopped(Arc::clone(&node.queues).run());
     health.start(shared);
+    Arc::clone(&node.compactor).start(shared, node.archive.clone(), Arc::clone(&node.logs));
     life.spawn_until_stopped(Arc::clone(&node.payloads).repair(Arc::clone(&folder)));
     life.spawn_until_stopped(Arc::clone(&node.payloads).check());
     let replica = shared.replica.clone();

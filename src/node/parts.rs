@@ -10,6 +10,7 @@ use rand::rngs::StdRng;
 use super::{
     basics::DedicatedRuntime,
     claim::{ClaimRouter, WaitingClaims},
+    compaction::Compactor,
     events::EventFeed,
     health::{
         GossipMonitor, HealthMonitor, InsecureCallers, LaggingVoterDetector, PayloadRepair,
@@ -34,6 +35,8 @@ pub struct Node {
     pub(super) archive: ArchiveReads,
     /// The output of jobs.
     pub(super) logs: Arc<JobLogs>,
+    /// Rewrites the files without the data of discarded jobs.
+    pub(super) compactor: Arc<Compactor>,
     /// The backup that is being written, and the last one.
     pub(super) backups: Backups,
     /// Reads and repairs long payloads.

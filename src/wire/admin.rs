@@ -28,6 +28,15 @@ pub struct SnapshotResponse {
     pub log_index: u64,
 }
 
+/// The response to `POST /admin/compact`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct CompactResponse {
+    /// `compacted`.
+    pub status: String,
+    /// This server's name.
+    pub node_id: String,
+}
+
 /// The response to `POST /admin/backup/confirm`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ConfirmBackupResponse {

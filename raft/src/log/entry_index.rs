@@ -111,6 +111,12 @@ impl EntryIndex {
         (!range.is_empty()).then_some(range)
     }
 
+    /// Returns the index of the last entry in an earlier segment than this one.
+    pub(super) fn last_before(&self, segment: u32) -> Option<u64> {
+        let count = self.locations.partition_point(|location| location.segment < segment);
+        count.checked_sub(1).map(|position| self.first + position as u64)
+    }
+
     /// Returns the oldest segment that still has a needed entry. The first entry is in the oldest
     /// segment, because entries are always appended after all earlier ones.
     pub(super) fn oldest_segment(&self) -> Option<u32> {

@@ -2,7 +2,7 @@
 
 use std::{
     fmt, io,
-    ops::Range,
+    ops::{Range, RangeInclusive},
     path::{Path, PathBuf},
     sync::{
         Arc, Mutex,
@@ -17,7 +17,7 @@ use super::{
     end::EndFile,
     format::RecordPosition,
     recovery,
-    shared::{ReadSource, Shared, WriteCallback},
+    shared::{QueuedWrite, ReadSource, Shared},
     writer::{SEGMENT_BYTES_MAX, Writer},
 };
 use crate::{Disk, HistogramSnapshot, OpenError, Options, StageProgress};
@@ -188,8 +188,18 @@ impl Log {
         records: Vec<Record>,
         durable: impl FnOnce(io::Result<()>) + Send + 'static,
     ) {
-        let durable: WriteCallback = Box::new(durable);
-        if let Err((error, durable)) = self.inner.shared.enqueue(records, durable) {
+        self.enqueue(QueuedWrite { records, ends_segment: false, durable: Box::new(durable) });
+    }
+
+    /// Starts a new segment after all queued records, so that a purge can delete them from the disk. Afterwards it deletes the
+    /// segments that have no entry left. `durable` is called as in [`Log::write`], before that deletion.
+    pub fn end_segment(&self, durable: impl FnOnce(io::Result<()>) + Send + 'static) {
+        let durable = Box::new(durable);
+        self.enqueue(QueuedWrite { records: Vec::new(), ends_segment: true, durable });
+    }
+
+    fn enqueue(&self, write: QueuedWrite) {
+        if let Err((error, durable)) = self.inner.shared.enqueue(write) {
             durable(Err(error));
             return;
         }
@@ -238,6 +248,16 @@ impl Log {
     /// Returns the size of the records in the log's files, bytes. Purged records count until their segment is deleted.
     pub fn disk_bytes(&self) -> u64 {
         self.inner.shared.disk_bytes()
+    }
+
+    /// Returns the sequence numbers of the segments on the disk.
+    pub fn segments(&self) -> RangeInclusive<u32> {
+        self.inner.shared.segments()
+    }
+
+    /// Returns the last entry that must be purged before all earlier segments than this one can be deleted.
+    pub fn last_index_before(&self, segment: u32) -> Option<u64> {
+        self.inner.shared.last_index_before(segment)
     }
 
     /// Returns the last index that is durable or was purged, or 0 if there is none.

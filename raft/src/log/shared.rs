@@ -37,6 +37,8 @@ const SYNC_BOUNDS_MS: [u64; 10] = [1, 3, 10, 30, 100, 300, 1_000, 3_000, 10_000,
 pub(super) struct QueuedWrite {
     /// Without records, the write is a probe: it syncs whatever isn't durable yet.
     pub(super) records: Vec<Record>,
+    /// Whether the next segment begins after this write's batch.
+    pub(super) ends_segment: bool,
     pub(super) durable: WriteCallback,
 }
 
@@ -121,16 +123,12 @@ impl Shared {
     }
 
     /// Queues a write, or returns the callback with the error.
-    pub(super) fn enqueue(
-        &self,
-        records: Vec<Record>,
-        durable: WriteCallback,
-    ) -> Result<(), (io::Error, WriteCallback)> {
+    pub(super) fn enqueue(&self, write: QueuedWrite) -> Result<(), (io::Error, WriteCallback)> {
         let mut state = self.lock();
-        if let Err(error) = state.take(&records) {
-            return Err((error, durable));
+        if let Err(error) = state.take(&write.records) {
+            return Err((error, write.durable));
         }
-        state.queue.push(QueuedWrite { records, durable });
+        state.queue.push(write);
         self.wake.notify_one();
         Ok(())
     }
@@ -206,6 +204,17 @@ impl Shared {
 
     pub(super) fn segment_count(&self) -> usize {
         self.lock().segments.len()
+    }
+
+    pub(super) fn segments(&self) -> RangeInclusive<u32> {
+        let state = self.lock();
+        let oldest = state.segments.keys().next().copied().unwrap_or_default();
+        let newest = state.segments.keys().next_back().copied().unwrap_or_default();
+        oldest..=newest
+    }
+
+    pub(super) fn last_index_before(&self, segment: u32) -> Option<u64> {
+        self.lock().entry_index.last_before(segment)
     }
 
     pub(super) fn synced_index(&self) -> u64 {

@@ -56,7 +56,7 @@ pub(super) struct Writer {
     buffer: Vec<u8>,
     /// The changes that the encoded records make to the positions.
     index_updates: Vec<IndexUpdate>,
-    /// Whether a purge was written since the last time that segments were freed.
+    /// Whether a purge was written, or a segment was ended on request, since the last time that segments were freed.
     may_free_segments: bool,
 }
 
@@ -184,6 +184,14 @@ impl Writer {
             bytes += format::encoded_len(record) as u64;
             has_promises |= !matches!(record, Record::Committed(_));
         }
+
+        if batch.iter().any(|queued| queued.ends_segment) {
+            self.may_free_segments = true;
+            if self.has_records() {
+                self.roll()?;
+            }
+        }
+
         self.flush()?;
         let is_probe = batch.iter().any(|queued| queued.records.is_empty());
         if has_promises || is_probe && self.synced < self.end {

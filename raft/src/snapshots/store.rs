@@ -160,13 +160,23 @@ impl SnapshotStore {
     /// Removes older and unfinished snapshots. Only for the time before the first new one.
     pub(crate) fn remove_leftovers(&self) -> Result<(), OpenError> {
         let Inner { disk, dir, .. } = &*self.inner;
-        let removed = disk.list(dir).and_then(|files| self.inner.remove_others(&files));
+        let removed = disk.list(dir).and_then(|files| self.inner.remove_others(files));
         removed.map_err(|source| cannot_open(dir, source))
     }
 
     /// Returns the newest complete snapshot.
     pub fn latest(&self) -> Option<SnapshotFile> {
         self.inner.lock().latest.clone()
+    }
+
+    /// Returns whether the newest snapshot is the only one in the directory, also after a power cut. Unfinished snapshots count,
+    /// because a part that was received from a peer may be older. Blocks on the disk.
+    pub(crate) fn has_only_newest(&self) -> io::Result<bool> {
+        let Inner { disk, dir, .. } = &*self.inner;
+        if !self.inner.others(disk.list(dir)?).is_empty() {
+            return Ok(false);
+        }
+        disk.sync_dir(dir).map(|()| true)
     }
 
     /// Returns the free space of the disk, if it is known.
@@ -250,15 +260,18 @@ impl Inner {
     }
 
     /// Removes all snapshots in `files` except the newest, including unfinished ones.
-    fn remove_others(&self, files: &[PathBuf]) -> io::Result<()> {
+    fn remove_others(&self, files: Vec<PathBuf>) -> io::Result<()> {
+        self.others(files).iter().try_for_each(|path| self.disk.remove(path))
+    }
+
+    /// Returns the snapshots in `files` except the newest, including unfinished ones.
+    fn others(&self, mut files: Vec<PathBuf>) -> Vec<PathBuf> {
         let newest = self.lock().latest.as_ref().map(SnapshotFile::path);
-        for path in files {
+        files.retain(|path| {
             let is_ours = number_of(path).is_some() || path.extension() == Some("partial".as_ref());
-            if is_ours && newest.as_ref() != Some(path) {
-                self.disk.remove(path)?;
-            }
-        }
-        Ok(())
+            is_ours && newest.as_ref() != Some(path)
+        });
+        files
     }
 }
 

@@ -6,6 +6,7 @@ mod bootstrap;
 mod calls;
 mod catch_up;
 mod cluster;
+mod compaction;
 mod copied;
 mod cut_net;
 mod cut_off;

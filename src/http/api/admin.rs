@@ -1,5 +1,6 @@
 //! Calls with which an operator manages one node: `POST /admin/shutdown`, `GET` and `POST
-//! /admin/config`, `POST /admin/snapshot`, `GET /admin/backup`, `POST /admin/backup/confirm`.
+//! /admin/config`, `POST /admin/snapshot`, `POST /admin/compact`, `GET /admin/backup`,
+//! `POST /admin/backup/confirm`.
 
 use std::{
     io,
@@ -22,11 +23,14 @@ use crate::{
         call::{BackupCall, OperatorCall, consistency},
         connection::BackupResponse,
     },
-    node::{Backup, DamagedPayloads, Handle, NotAppliedReason, RemedyCommand, Unavailable},
+    node::{
+        Backup, CompactionError, DamagedPayloads, Handle, NotAppliedReason, RemedyCommand,
+        Unavailable,
+    },
     queue::{JobId, Rev},
     wire::{
-        ApiError, BackupQuery, Code, ConfigChange, ConfigResponse, ConfirmBackupResponse,
-        Freshness, ShutdownResponse, SnapshotResponse,
+        ApiError, BackupQuery, Code, CompactResponse, ConfigChange, ConfigResponse,
+        ConfirmBackupResponse, Freshness, ShutdownResponse, SnapshotResponse,
     },
 };
 
@@ -37,6 +41,10 @@ const RELOAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the call waits for a snapshot. After that its outcome is unknown, and the node still
 /// writes the snapshot.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_mins(1);
+/// How long the call waits for a compaction. After that its outcome is unknown, and the node continues.
+const COMPACT_TIMEOUT: Duration = Duration::from_mins(10);
+/// When a caller should repeat a failed compaction, ms. Each attempt writes a snapshot.
+const COMPACT_RETRY_AFTER_MS: u64 = 60_000;
 /// How long a confirmation waits until the time of the backup is on disk.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -80,6 +88,31 @@ pub(super) async fn snapshot(call: OperatorCall) -> Result<Reply, Failure> {
     let log_index = written.map_err(|_| Unavailable::OutcomeUnknown)??;
     let node_id = handle.status().raft.me.label;
     let body = SnapshotResponse { status: "written".to_owned(), node_id, log_index };
+    Ok(Reply::ok(&body).seen(Freshness::Stale))
+}
+
+pub(super) async fn compact(call: OperatorCall) -> Result<Reply, Failure> {
+    call.0.no_query()?;
+    let handle = &call.0.server.handle;
+    let Ok(compacted) = timeout(COMPACT_TIMEOUT, handle.compact(call.0.hold)).await else {
+        let error =
+            "The compaction hasn't finished yet. It continues, and the server logs its result.";
+        return Err(ApiError::new(Code::OutcomeUnknown, error).into());
+    };
+
+    if let Err(reason) = compacted? {
+        let code = match reason {
+            CompactionError::NoSpace => Code::DiskFull,
+            CompactionError::Failed(_) => Code::NotReady,
+        };
+        let error = format!("Data of discarded jobs may remain: {reason}. Try again later.");
+        return Err(ApiError::new(code, error)
+            .with("retry_after_ms", COMPACT_RETRY_AFTER_MS)
+            .into());
+    }
+
+    let node_id = handle.status().raft.me.label;
+    let body = CompactResponse { status: "compacted".to_owned(), node_id };
     Ok(Reply::ok(&body).seen(Freshness::Stale))
 }
 

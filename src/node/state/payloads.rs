@@ -9,10 +9,12 @@
 //! ```
 //! When a snapshot is written, files that the state needs no longer are deleted, and payloads in files that are mostly outdated are
 //! copied to new files (`compaction.rs`). A payload that can't be read is noted (`damage.rs`) until another voter has sent its copy.
+//! On request, all files with an outdated payload are rewritten (`erasure.rs`).
 //! A payload that a backup left out is stored with no bytes. It is no damage, but can't be read, so no worker gets its job.
 
 mod compaction;
 mod damage;
+mod erasure;
 mod file;
 mod folder;
 mod granted;
@@ -36,7 +38,7 @@ pub(crate) use self::{
     folder::{FOLDER_NAME, PayloadFolder},
     granted::{RESPONSE_BYTES, fitting, granted, response_bytes},
 };
-use self::{damage::DamageRecord, file::PayloadFile, recent::RecentPayloads};
+use self::{damage::DamageRecord, erasure::Erasure, file::PayloadFile, recent::RecentPayloads};
 use crate::queue::{PayloadsToStore, Rev};
 
 /// After how many written bytes a file is synced. If a disk gets a whole file at once, it delays the log.
@@ -56,6 +58,7 @@ pub(crate) struct PayloadStore {
     last: Mutex<ActivePayloadFile>,
     is_writing: AtomicBool,
     damage: Mutex<DamageRecord>,
+    erasure: Mutex<Erasure>,
 }
 
 /// The files of a store, oldest first. Whoever holds a copy can read its payloads, even if the files are deleted.
@@ -82,6 +85,7 @@ impl PayloadStore {
             last,
             is_writing,
             damage,
+            erasure: Mutex::default(),
         })
     }
 

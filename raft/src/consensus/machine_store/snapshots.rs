@@ -102,6 +102,13 @@ impl MachineStore {
         Ok(newest.and_then(|newest| newest.meta.last_log_id))
     }
 
+    /// See [`SnapshotStore::has_only_newest`]. An error stops the replica, because an fsync must not be retried.
+    pub(crate) async fn has_only_newest_snapshot(&self) -> io::Result<bool> {
+        let store = self.snapshots.store.clone();
+        let checked = self.blocking.run(move || store.has_only_newest()).await;
+        checked.inspect_err(|error| self.fail(format!("cannot remove old snapshots: {error}")))
+    }
+
     /// The progress of applying while committed entries wait. They may wait for a snapshot that is being written or installed, but
     /// only as long as its size explains.
     pub(crate) fn apply_progress(&self, applied: LogIndex) -> StageProgress {

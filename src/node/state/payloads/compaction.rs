@@ -45,6 +45,7 @@ impl PayloadStore {
         snapshot_bytes: u64,
     ) -> io::Result<CompactedFiles> {
         let rev = image.header().rev;
+        let begins_erasure = self.is_erasure_due(rev);
         let payload_bytes = image.stored_payloads().map(|payload| u64::from(payload.len)).sum();
         let wanted_bytes = snapshot_bytes + self.unwritten_bytes();
         if self.folder.disk.space().is_some_and(|space| space.beyond(wanted_bytes) == 0) {
@@ -73,8 +74,16 @@ impl PayloadStore {
         let sizes = files.iter().zip(&needed_bytes).enumerate();
         let sizes = sizes.filter(|(_, (file, _))| is_complete(file));
         let sizes = sizes.map(|(index, (file, needed))| (index, file.len(), *needed));
+        let sizes: Vec<_> = sizes.collect();
+        if begins_erasure {
+            let complete = sizes.iter().map(|(index, _, needed)| (&*files[*index], *needed));
+            self.mark_for_erasure(rev, complete);
+        }
+
+        let marked = self.marked_files();
+        let is_marked = |index: usize| marked.contains(&files[index].number());
         let mut is_outdated = vec![false; files.len()];
-        for index in choose(sizes.collect(), allowance) {
+        for index in choose(sizes, allowance, is_marked) {
             is_outdated[index] = true;
         }
         let mut to_copy = Vec::new();
@@ -193,15 +202,20 @@ impl PayloadStore {
     }
 }
 
-/// Chooses the files to delete or compact, the emptiest first. Takes the index, the length and the needed bytes of each file, and
-/// returns indexes.
-fn choose(mut files: Vec<(usize, u64, u64)>, allowance: CompactionBudget) -> Vec<usize> {
-    files.sort_by_key(|(_, len, needed)| (needed << 10) / (*len).max(1));
+/// Chooses the files to delete or compact: those that are marked for erasure, and then the emptiest. Takes the index, the length and
+/// the needed bytes of each file, and returns indexes.
+fn choose(
+    mut files: Vec<(usize, u64, u64)>,
+    allowance: CompactionBudget,
+    is_marked: impl Fn(usize) -> bool,
+) -> Vec<usize> {
+    files.sort_by_key(|(index, len, needed)| (!is_marked(*index), (needed << 10) / (*len).max(1)));
     let mut outdated_bytes: u64 = files.iter().map(|(_, len, needed)| len - needed).sum();
     let mut left_bytes = allowance.copied_bytes;
-    let is_chosen = |(_, len, needed): &(usize, u64, u64)| {
+    let is_chosen = |(index, len, needed): &(usize, u64, u64)| {
         let is_needed_room = outdated_bytes > allowance.outdated_bytes;
-        let is_worth_it = *needed == 0
+        let is_worth_it = is_marked(*index)
+            || *needed == 0
             || *needed < len / 2
             || is_needed_room && len - needed > len / OUTDATED_PART_MIN;
         let is_chosen = is_worth_it && *needed <= left_bytes;
@@ -242,12 +256,19 @@ mod tests {
         let needed = [900, 0, 400, 100, 990, 700];
         let chosen = |copied_bytes, outdated_bytes| {
             let files = needed.iter().enumerate().map(|(index, needed)| (index, 1000, *needed));
-            choose(files.collect(), CompactionBudget { copied_bytes, outdated_bytes })
+            choose(files.collect(), CompactionBudget { copied_bytes, outdated_bytes }, |_| false)
         };
         assert_eq!(chosen(u64::MAX, u64::MAX), [1, 3, 2]);
         assert_eq!(chosen(499, u64::MAX), [1, 3]);
         assert_eq!(chosen(0, 0), [1], "a file without needed payloads takes no space");
         assert_eq!(chosen(u64::MAX, 200), [1, 3, 2, 5]);
         assert_eq!(chosen(u64::MAX, 0), [1, 3, 2, 5, 0]);
+    }
+
+    #[test]
+    fn marked_files_are_chosen_first_as_far_as_they_fit() {
+        let files = vec![(0, 1000, 100), (1, 1000, 999), (2, 1000, 999)];
+        let budget = CompactionBudget { copied_bytes: 1000, outdated_bytes: u64::MAX };
+        assert_eq!(choose(files, budget, |index| index > 0), [1]);
     }
 }

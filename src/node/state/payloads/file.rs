@@ -100,6 +100,11 @@ impl PayloadFile {
         self.places().len.into()
     }
 
+    /// Whether a write that failed may have left bytes behind its last payload. Blocks on the disk.
+    pub(super) fn has_unlisted_bytes(&self) -> bool {
+        !self.file.len().is_ok_and(|len| len <= self.len())
+    }
+
     /// The number of its payloads.
     pub(super) fn count(&self) -> u64 {
         self.places().revs.len() as u64

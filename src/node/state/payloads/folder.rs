@@ -140,6 +140,11 @@ impl PayloadFolder {
         PayloadFile::create(&*self.disk, &self.dir, number).map(Arc::new)
     }
 
+    /// The number that the next file will get.
+    pub(super) fn next_number(&self) -> u64 {
+        self.next.lock().expect(UNPOISONED).unwrap_or(0)
+    }
+
     /// Deletes all files but these, at the first call only.
     pub(super) fn clear_once(&self, kept: &[Arc<PayloadFile>]) {
         self.next.lock().expect(UNPOISONED).get_or_insert_with(|| self.remove_all_but(kept) + 1);

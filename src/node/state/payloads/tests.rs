@@ -116,6 +116,23 @@ impl Node {
     fn files(&self) -> usize {
         self.disk.list(Path::new(DIR)).unwrap().len()
     }
+
+    /// Whether any file has the payload of this job.
+    fn is_on_disk(&self, name: &str) -> bool {
+        let payload = payload(name);
+        self.disk.list(Path::new(DIR)).unwrap().iter().any(|path| {
+            let file = self.disk.open(path).unwrap();
+            let mut bytes = vec![0; usize::try_from(file.len().unwrap()).unwrap()];
+            raft::read_exact_at(&*file, &mut bytes, 0).unwrap();
+            bytes.windows(payload.len()).any(|window| window == &payload[..])
+        })
+    }
+
+    fn erase(&mut self) -> io::Result<()> {
+        self.store.begin_erasure(self.state.rev())?;
+        self.snapshot();
+        self.store.end_erasure()
+    }
 }
 
 fn store_on(disk: &Arc<MemoryDisk>) -> Arc<PayloadStore> {
@@ -406,4 +423,87 @@ fn long_and_short_payloads_are_written_in_order() {
     assert_eq!(file.append(&payloads[1..]).unwrap(), 150_600);
     let written = std::fs::read(file.path()).unwrap();
     assert!(written.iter().eq(payloads.iter().flat_map(|it| it.1.iter())));
+}
+
+#[test]
+fn an_erasure_rewrites_only_the_files_with_an_outdated_payload() {
+    let mut node = Node::new();
+    node.add(&["a", "b", "c", "d", "e", "f"]);
+    node.finish("a");
+    node.snapshot();
+    assert!(node.is_on_disk("a"), "an ordinary snapshot keeps a file that is mostly needed");
+    let untouched = node.disk.list(Path::new(DIR)).unwrap().remove(1);
+
+    node.erase().unwrap();
+    node.disk.crash(1);
+    assert!(!node.is_on_disk("a"));
+    assert!(node.disk.list(Path::new(DIR)).unwrap().contains(&untouched));
+    node.restart();
+    node.has(&["b", "c", "d", "e", "f"]);
+}
+
+#[test]
+fn an_erasure_includes_unwritten_payloads_although_jobs_are_added_meanwhile() {
+    let mut node = Node::new();
+    node.store = store_with(&node.disk, 256 * 1_000);
+    node.add(&["a", "b"]);
+    node.finish("a");
+    assert_eq!(node.store.unwritten_bytes(), 600);
+
+    node.store.begin_erasure(node.state.rev()).unwrap();
+    let image = node.state.freeze();
+    node.add(&["c"]);
+    node.store.on_kept(&node.store.settle(&image, 0).unwrap());
+    node.store.end_erasure().unwrap();
+    assert!(!node.is_on_disk("a"));
+    node.has(&["b", "c"]);
+}
+
+#[test]
+fn a_snapshot_that_was_frozen_earlier_does_not_complete_an_erasure() {
+    let mut node = Node::new();
+    node.add(&["a", "b", "c"]);
+    let earlier = node.state.freeze();
+    node.finish("a");
+
+    node.store.begin_erasure(node.state.rev()).unwrap();
+    node.store.on_kept(&node.store.settle(&earlier, 0).unwrap());
+    assert_eq!(node.store.end_erasure().unwrap_err().kind(), io::ErrorKind::Interrupted);
+}
+
+#[test]
+fn an_erasure_fails_without_space_and_succeeds_later() {
+    let mut node = Node::new();
+    node.add(&["a", "b", "c"]);
+    node.finish("a");
+    node.disk.set_capacity(Some(node.disk.used()));
+    assert_eq!(node.erase().unwrap_err().kind(), io::ErrorKind::StorageFull);
+
+    node.disk.set_capacity(None);
+    node.erase().unwrap();
+    assert!(!node.is_on_disk("a"));
+}
+
+#[test]
+fn an_erasure_fails_if_a_needed_payload_in_the_same_file_is_damaged() {
+    let mut node = Node::new();
+    node.add(&["a", "b", "c"]);
+    node.finish("a");
+    let path = node.disk.list(Path::new(DIR)).unwrap().remove(0);
+    node.disk.open(&path).unwrap().write_at(b"!", 605).unwrap();
+    assert_eq!(node.erase().unwrap_err().kind(), io::ErrorKind::InvalidData);
+}
+
+#[test]
+fn an_erasure_removes_what_a_failed_write_or_removal_has_left() {
+    let mut node = Node::new();
+    node.add(&["a"]);
+    let path = node.disk.list(Path::new(DIR)).unwrap().remove(0);
+    node.disk.open(&path).unwrap().write_at(&payload("tail"), 300).unwrap();
+    node.store.folder.create_file().unwrap().append(&[(Rev(1), payload("stray"))]).unwrap();
+    assert!(node.is_on_disk("tail") && node.is_on_disk("stray"));
+
+    node.erase().unwrap();
+    assert!(!node.is_on_disk("tail") && !node.is_on_disk("stray"));
+    node.has(&["a"]);
 }
