@@ -49,6 +49,7 @@ export function generateTypes(api, sources) {
     .filter(([name]) => sources.includes(name));
   const callTypes = calls.map(([name, call]) => `  ${name}: ${callType(call)};\n`);
   const scopes = calls.map(([name, call]) => `  ${name}: ${JSON.stringify(call["x-scopes"])},\n`);
+  const closed = calls.filter(([, call]) => !call["x-restricted-tokens"]).map(([name]) => `  ${name},\n`);
   for (const name of ["ApiError", "Event", "Scope"]) usedSchemas.add(name);
   const schemas = [];
   // The loop also visits the schemas that it adds to the set.
@@ -58,5 +59,6 @@ export function generateTypes(api, sources) {
     ...schemas.sort(),
     `export interface Calls {\n${callTypes.join("")}}\n`,
     `/** Each of these scopes allows the call. */\nexport const SCOPES: Record<keyof Calls, Scope[]> = {\n${scopes.join("")}};\n`,
+    `/** A token for some queues can't make these calls. */\nexport const CLUSTER_CALLS: Array<keyof Calls> = [\n${closed.join("")}];\n`,
   ].join("\n");
 }

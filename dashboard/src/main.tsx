@@ -14,11 +14,12 @@ import { QueuesPage } from "./pages/queues";
 import { SchedulePage, SchedulesPage } from "./pages/schedules";
 import { UsagePage } from "./pages/usage";
 import { WorkerPage, WorkersPage } from "./pages/workers";
-import { route } from "./router";
+import { href, route } from "./router";
 import { Login } from "./shell/login";
 import { Notices } from "./shell/notices";
 import { OfflineBanner } from "./shell/offline";
 import { OutageBanner } from "./shell/outage";
+import { hasPage } from "./shell/pages";
 import { isPaletteOpen, Palette } from "./shell/palette";
 import { onKeyDown, ShortcutHelp } from "./shell/shortcuts";
 import { Sidebar } from "./shell/sidebar";
@@ -28,6 +29,12 @@ import { ignoreDoubleClicks } from "./ui/double-click";
 
 function CurrentPage({ status }: { status: NodeStatus }) {
   const { page, name } = route.value;
+  const isHidden = !hasPage(page);
+  useEffect(() => {
+    if (isHidden) location.replace(href("overview"));
+  }, [isHidden]);
+  if (isHidden) return null;
+
   switch (page) {
     case "overview":
       return <Overview status={status} />;

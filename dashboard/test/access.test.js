@@ -68,7 +68,10 @@ test("a read-only token gets no buttons", async (t) => {
   for (const [place, text] of Object.entries(places)) {
     await page.goto(`${cluster.page}#/${place}`);
     await see(page, text);
-    assert.deepEqual(await page.locator("main button.button, main input[type=checkbox]").allInnerTexts(), [], place);
+    assert.deepEqual(await page.locator("main button.button").allInnerTexts(), [], place);
+    // The only checkbox changes the search.
+    const ofArchive = await page.getByRole("checkbox", { name: "Include the archive" }).count();
+    assert.equal(await page.locator("main input[type=checkbox]").count(), ofArchive, place);
   }
   await page.goto(`${cluster.page}#/events`);
   await see(page, "Listening");

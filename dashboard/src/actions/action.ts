@@ -24,9 +24,12 @@ export interface Action extends Button {
   command: string;
   confirm?: Confirmation;
   /** Makes the change and returns a message about it. */
-  run: (progress?: Progress) => Promise<string>;
+  run: (progress?: Progress) => Promise<Outcome>;
   undo?: () => Action;
 }
+
+/** A warning is about a change that was made only in part. It stays on the page until the user closes it. */
+export type Outcome = string | { text: string; isWarning: true };
 
 export interface Confirmation {
   title: string;
@@ -86,6 +89,7 @@ export class OverridableError extends Error {
 interface Notice {
   text: string;
   isError?: boolean;
+  isWarning?: boolean;
   undo?: Action;
 }
 
@@ -101,8 +105,10 @@ route.subscribe(() => (failedCommand = undefined));
 
 export function notify(notice: Notice) {
   notices.value = [...notices.value.slice(-2), notice];
-  setTimeout(() => dismiss(notice), notice.undo || notice.isError ? 10_000 : 5_000);
+  if (!notice.isWarning) setTimeout(() => dismiss(notice), notice.undo || notice.isError ? 10_000 : 5_000);
 }
+
+export const noticeOf = (outcome: Outcome): Notice => (typeof outcome === "string" ? { text: outcome } : outcome);
 
 export function dismiss(notice: Notice) {
   notices.value = notices.value.filter((other) => other !== notice);
@@ -135,6 +141,6 @@ async function openAfterCounting({ prepare }: Counting) {
 async function runAtOnce(action: Action) {
   if (action.command !== failedCommand) forgetKeys();
   failedCommand = action.command;
-  notify({ text: await action.run(), undo: action.undo?.() });
+  notify({ ...noticeOf(await action.run()), undo: action.undo?.() });
   failedCommand = undefined;
 }

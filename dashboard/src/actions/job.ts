@@ -3,12 +3,13 @@ import { change, randomId } from "../api/change";
 import { call, CallError, type Versioned } from "../api/client";
 import { isBatch } from "../api/jobs";
 import { keepsNumbers, parseExactly, pretty } from "../api/json";
+import { tokenQueues } from "../api/status";
 import type { ChangeRequest, GetResponse, Job, RetryRequest } from "../api/types.gen";
 import { command, flags } from "../text/command";
 import { capitalize, number, shortKey } from "../text/format";
 import { parseWholeNumber } from "../text/parse";
-import { OverridableError, type Action, type Confirmation, type Form } from "./action";
-import { effectOnDependents, VERBS, type Verb } from "./bulk";
+import { OverridableError, type Action, type Confirmation, type Field, type Form, type Outcome } from "./action";
+import { describeUnsearched, effectOf, effectOnDependents, VERBS, type Verb } from "./bulk";
 
 const CALLS = { retry: "POST /work/retry", cancel: "POST /work/cancel", discard: "POST /work/discard" } as const;
 
@@ -44,26 +45,28 @@ function confirmationOf(verb: Verb, job: GetResponse): Confirmation | undefined 
   const { work_id, state, children, dependents = [] } = job;
   const title = `${capitalize(verb)} ${work_id}?`;
   const button = `${capitalize(verb)} the ${isBatch(job) ? "batch" : "job"}`;
-  const text = children ? `${effectOnChildren(verb, job)} ${VERBS[verb].effect}` : VERBS[verb].effect;
+  const text = children ? `${effectOnChildren(verb, job)} ${effectOf(verb)}` : effectOf(verb);
 
   if (verb === "retry" && state === "completed")
     return { title, button, text: RUNS_AGAIN, consent: "I have checked that this work may be done twice" };
   if (verb === "retry") return children && { title, button, text };
-  if (!dependents.length) return { title, button, text };
+  // The server refuses to discard a completed job that others wait for.
+  if (!dependents.length || state === "completed") return { title, button, text };
 
   const count = `${number(dependents.length)}${dependents.length < DEPENDENTS_MAX ? "" : " or more"}`;
   return { title, button, text: `${text} ${effectOnDependents(count, "it")}`, names: dependents.map((other) => other.work_id) };
 }
 
 export function jobAction(verb: Verb, job: Versioned<GetResponse>): Action {
-  const { work_id, recordVersion } = job;
+  const { work_id } = job;
+  const done = () => `${work_id} ${VERBS[verb].done}`;
   const confirm = confirmationOf(verb, job);
   const options = job.state === "completed" ? { force: true } : {};
   const calls = {
-    retry: () => retry(job, options),
+    retry: () => retry(job, options).then(done),
     // A cancel is meant for any unfinished state, and the server refuses the others.
-    cancel: () => call(CALLS.cancel, {}, { work_id }),
-    discard: () => change(CALLS.discard, {}, { work_id }, { ifVersion: recordVersion }),
+    cancel: () => call(CALLS.cancel, {}, { work_id }).then(done),
+    discard: () => discard(job),
   };
   return {
     label: `${capitalize(verb)}${confirm ? "…" : ""}`,
@@ -71,8 +74,14 @@ export function jobAction(verb: Verb, job: Versioned<GetResponse>): Action {
     requires: CALLS[verb],
     command: verb === "retry" ? retryCommand(work_id, options) : command(verb, work_id),
     confirm,
-    run: () => calls[verb]().then(() => `${work_id} ${VERBS[verb].done}`),
+    run: calls[verb],
   };
+}
+
+async function discard({ work_id, recordVersion }: SeenJob): Promise<Outcome> {
+  const { unsearched = [] } = await change(CALLS.discard, {}, { work_id }, { ifVersion: recordVersion, timeoutMs: 60_000 });
+  const text = `${work_id} discarded`;
+  return unsearched.length ? { text: `${text}. ${describeUnsearched(unsearched)}`, isWarning: true } : text;
 }
 
 /** What a retry forgets, beside the errors that the job hasn't acted on, and the refusals that the user has overridden. */
@@ -245,6 +254,15 @@ export function runJobNow(job: SeenJob): Action {
   };
 }
 
+/** The field for the queue of a new job. A token for some queues must name one. */
+export const queueField = (value?: string): Field => ({
+  label: "Queue",
+  kind: "queue",
+  value,
+  placeholder: tokenQueues.value || "default",
+  isRequired: tokenQueues.value !== "",
+});
+
 export function addJob(queue?: string): Form<"queue" | "type" | "payload" | "priority" | "delay"> {
   // The id stays within a dialog, so that a second try after a lost response adds no second job.
   const work_id = randomId();
@@ -254,7 +272,7 @@ export function addJob(queue?: string): Form<"queue" | "type" | "payload" | "pri
     title: "Add a job",
     button: "Add the job",
     fields: {
-      queue: { label: "Queue", kind: "queue", value: queue, placeholder: "default" },
+      queue: queueField(queue),
       type: { label: "Type", apiNames: ["work_type"], placeholder: "default" },
       payload: { label: "Payload (JSON)", kind: "json", value: "{}" },
       priority: { label: "Priority (0 to 100)", kind: "number", placeholder: "50" },

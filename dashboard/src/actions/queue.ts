@@ -1,6 +1,7 @@
 // Actions on a queue.
 import { change } from "../api/change";
 import { call, type Versioned } from "../api/client";
+import { now } from "../api/clock";
 import type { Queue, SetQueueRequest } from "../api/types.gen";
 import { command, flags } from "../text/command";
 import { exactDuration, number, plural, shortKey } from "../text/format";
@@ -10,7 +11,7 @@ import { VERBS } from "./bulk";
 
 export const LIMITS = {
   max_leased: { label: "Concurrency", flag: "max-leased", unset: "no limit" },
-  rate_per_second: { label: "Jobs per second", flag: "rate", unset: "no limit" },
+  rate: { label: "Rate", flag: "rate", unset: "no limit" },
   max_jobs: { label: "Unfinished jobs", flag: "max-jobs", unset: "no limit" },
   max_bytes: { label: "Payload bytes", flag: "max-bytes", unset: "no limit" },
   max_attempts: { label: "Attempts per job", flag: "max-attempts", unset: "25" },
@@ -24,30 +25,35 @@ type Limit = keyof typeof LIMITS;
 export const LIMIT_NAMES = Object.keys(LIMITS) as Limit[];
 /** The placeholders of the limits that aren't plain numbers. */
 const TEXTS: Partial<Record<Limit, string>> = {
+  rate: "no limit, or 100/1m",
   share_rate: "no limit, or 100/1m",
   max_age_ms: "no limit, or 4d",
   dead_letters_to: "no queue",
 };
 
-/** The period of `share_rate` if the queue sets none, ms. */
-const SHARE_PERIOD_MS = 1_000;
-const sharePeriodOf = (queue: Queue) => exactDuration(queue.share_rate_period_ms ?? SHARE_PERIOD_MS);
+/** The period of a rate if the queue sets none, ms. */
+const PERIOD_MS = 1_000;
+const isRate = (limit: Limit) => limit === "rate" || limit === "share_rate";
+const periodOf = (queue: Queue, rate: "rate" | "share_rate") => exactDuration(queue[`${rate}_period_ms`] ?? PERIOD_MS);
+
+/** During an upgrade, a server of 0.7 shows only `rate_per_second`. */
+export const limitOf = (queue: Queue, limit: Limit) => (limit === "rate" ? (queue.rate ?? queue.rate_per_second) : queue[limit]);
 
 /** `1,000`, `100 per 1m` or `no limit`. */
 export function describeLimit(queue: Queue, limit: Limit): string {
-  const value = queue[limit];
+  const value = limitOf(queue, limit);
   if (typeof value === "string") return value;
   if (limit === "max_attempts" && queue.max_age_ms) return "no limit";
   if (typeof value !== "number") return LIMITS[limit].unset;
   if (limit === "max_age_ms") return exactDuration(value);
-  return limit === "share_rate" ? `${number(value)} per ${sharePeriodOf(queue)}` : number(value);
+  return isRate(limit) ? `${number(value)} per ${periodOf(queue, limit)}` : number(value);
 }
 
-/** A limit as its flag takes it, or an empty text. `share_rate` has its period: `100/1m`. */
+/** A limit as its flag takes it, or an empty text. A rate has its period: `100/1m`. */
 function formatLimit(queue: Queue, limit: Limit): string {
   if (limit === "max_age_ms" && queue.max_age_ms) return exactDuration(queue.max_age_ms);
-  const text = String(queue[limit] ?? "");
-  return text && limit === "share_rate" ? `${text}/${sharePeriodOf(queue)}` : text;
+  const text = String(limitOf(queue, limit) ?? "");
+  return text && isRate(limit) ? `${text}/${periodOf(queue, limit)}` : text;
 }
 
 /** Reads a field of the form. An empty one removes the limit. */
@@ -59,25 +65,42 @@ function parseLimit(limit: Limit, text: string): SetQueueRequest {
     if (ms === undefined) throw new Error(`${label} must be a duration, such as 12h or 4d.`);
     return { max_age_ms: ms };
   }
-  if (limit !== "share_rate") return { [limit]: text ? parseWholeNumber(label, text) : null };
-  if (!text) return { share_rate: null, share_rate_period_ms: null };
-  if (/^\d+$/.test(text)) return { share_rate: parseWholeNumber(label, text), share_rate_period_ms: null };
+  if (!isRate(limit)) return { [limit]: text ? parseWholeNumber(label, text) : null };
+
+  const periodField = `${limit}_period_ms`;
+  if (/^\d*$/.test(text)) return { [limit]: text ? parseWholeNumber(label, text) : null, [periodField]: null };
   const [, count = "", period = ""] = /^(\d+)\/(\d.*)$/.exec(text) ?? [];
   const periodMs = parseDuration(period);
   if (periodMs === undefined) throw new Error(`${label} must be a number of jobs and a period, such as 5/1s or 100/1m.`);
-  return { share_rate: parseWholeNumber(label, count), share_rate_period_ms: periodMs };
+  return { [limit]: parseWholeNumber(label, count), [periodField]: periodMs };
 }
 
-export function toggleQueue(name: string, { paused }: { paused: boolean }): Action {
+export type Pause = Pick<Queue, "paused" | "paused_until_ms">;
+
+/** The end of a queue's timed pause, if that is its only pause, and isn't over. */
+export const pauseEndOf = ({ paused, paused_until_ms: end }: Pause) => (!paused && end && end > now() ? end : undefined);
+
+export const isPaused = (queue: Pause) => queue.paused || pauseEndOf(queue) !== undefined;
+
+export function toggleQueue(name: string, queue: Pause): Action {
+  const paused = isPaused(queue);
   const requires = paused ? "POST /queues/{name}/resume" : "POST /queues/{name}/pause";
   return {
     label: paused ? "Resume" : "Pause",
     requires,
     command: command(paused ? "resume" : "pause", name),
     run: () => call(requires, { name }, {}).then(() => (paused ? `${name} resumed` : `${name} paused. Running jobs will finish`)),
-    undo: () => toggleQueue(name, { paused: !paused }),
+    // Undo would replace a timed pause with one that never ends.
+    undo: pauseEndOf(queue) ? undefined : () => toggleQueue(name, { paused: !paused }),
   };
 }
+
+/** Makes a timed pause last until the queue is resumed. */
+export const keepQueuePaused = (name: string): Action => ({
+  ...toggleQueue(name, { paused: false }),
+  label: "Keep paused",
+  undo: undefined,
+});
 
 export function resumeShare(name: string, share: string): Action {
   return {
@@ -86,7 +109,7 @@ export function resumeShare(name: string, share: string): Action {
     command: command("resume", name, ...flags({ share })),
     confirm: {
       title: `Resume the share ${shortKey(share)}?`,
-      text: "This ends its pause and the current period of its rate limit, so its jobs can start at once.",
+      text: "This ends its pause and frees its rate limit, so its jobs can start at once.",
       button: "Resume the share",
     },
     run: () => change("POST /queues/{name}/resume", { name }, { share }).then(() => `Share ${shortKey(share)} resumed`),
@@ -114,7 +137,7 @@ export function editLimits(queue: Versioned<Queue>): Form<Limit> {
   const name = queue.queue;
   const fieldOf = (limit: Limit): Field => ({
     label: LIMITS[limit].label,
-    apiNames: limit === "share_rate" ? ["share_rate_period_ms"] : [],
+    apiNames: isRate(limit) ? [`${limit}_period_ms`] : [],
     value: formatLimit(queue, limit),
     ...(TEXTS[limit] ? { placeholder: TEXTS[limit] } : { kind: "number", placeholder: LIMITS[limit].unset }),
   });

@@ -2,14 +2,14 @@
 import { change } from "../api/change";
 import { call, type CallError, type Versioned } from "../api/client";
 import { pretty } from "../api/json";
-import { isUpgrading } from "../api/status";
+import { isUpgrading, tokenQueues } from "../api/status";
 import type { AddRequest, MissedTimes, Overlapping, Schedule, SetScheduleRequest } from "../api/types.gen";
 import { href, navigate, route } from "../router";
 import { command, flags } from "../text/command";
 import { exactDuration } from "../text/format";
 import { parseDuration } from "../text/parse";
 import type { Action, Form } from "./action";
-import { parsePayload } from "./job";
+import { parsePayload, queueField } from "./job";
 
 export const MISSED: Record<MissedTimes, string> = { last: "Run the last one", all: "Run all", none: "Skip them" };
 export const OVERLAP: Record<Overlapping, string> = { add: "Add the next job", skip: "Skip the next job" };
@@ -72,7 +72,7 @@ export function editSchedule(
     button: "Save",
     fields: {
       name: { label: "Name", apiNames: ["schedule"], value: old?.schedule, kind: old && "fixed", isRequired: true },
-      queue: { label: "Queue", kind: "queue", value: oldQueue, placeholder: "default" },
+      queue: queueField(old && (oldQueue ?? (tokenQueues.value ? "default" : undefined))),
       times: {
         label: "Cron expression or interval",
         apiNames: ["cron", "every_ms"],

@@ -12,6 +12,9 @@ export const CAN_MOVE_BACK: JobState[] = [...WAITING, "failed", "expired"];
 /** The tag that has the id of a child job's parent. */
 export const PARENT_TAG = "quorate.parent";
 
+/** The tag that has a job's cost, if the job was added with one. */
+export const COST_TAG = "quorate.cost";
+
 export const canBeJobId = (text: string) => /^[\w.:-]{1,128}$/.test(text);
 
 /** A batch only waits for its children. No worker runs it. */

@@ -2,8 +2,8 @@
 // after the queue's revision has changed. A hidden tab makes no calls.
 import { batch, signal, type Signal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
-import { call, type CallError, type CallName, type Versioned } from "./client";
-import { refreshStatus, status, statusError } from "./status";
+import { call, token, type CallError, type CallName, type Versioned } from "./client";
+import { isInReach, refreshStatus, status, statusError } from "./status";
 import type { Calls } from "./types.gen";
 
 const POLL_MS = 2_000;
@@ -14,6 +14,8 @@ const IDLE_POLL_MS = 10_000;
 const AGE_MAX_MS = 60_000;
 /** The most answers to keep, so that going back to a page shows it at once. */
 const CACHE_MAX = 60;
+/** After this long, a search shows the jobs that it has found so far. */
+const FILL_MS = 3_000;
 
 /** Lets the server answer from its own copy, which also works without a leader. */
 export const STALE = { consistency: "stale" } as const;
@@ -24,6 +26,23 @@ interface Options {
   /** Repeats the call when this value has changed; by default that is the revision. `"time"` always repeats it. */
   changesWith?: "time" | number;
   isEnabled?: boolean;
+  timeoutMs?: number;
+  /** For a list of jobs: follows short and empty pages. */
+  fillsPage?: boolean;
+}
+
+type List = Calls["GET /work/list"];
+
+/** Continues a search until it has `limit` jobs, has ended, or has taken `FILL_MS`. */
+async function fillPage(parameters: List["parameters"], load: (parameters: object) => Promise<unknown>): Promise<List["answer"]> {
+  const { limit = 0 } = parameters;
+  const deadline = performance.now() + FILL_MS;
+  let page = (await load(parameters)) as List["answer"];
+  while (page.next && page.items.length < limit && performance.now() < deadline) {
+    const more = (await load({ ...parameters, after: page.next, limit: limit - page.items.length })) as List["answer"];
+    page = { ...more, items: [...page.items, ...more.items] };
+  }
+  return page;
 }
 
 interface Query {
@@ -38,21 +57,27 @@ interface Query {
 }
 
 const queries = new Map<string, Query>();
+// Another token may not see the same queues.
+token.subscribe(() => queries.clear());
 
-/** Returns the answer to a call, and keeps it current while the component is shown. */
+/** Returns the answer to a call, and keeps it current while the component is shown. A call beyond the token's queues isn't made. */
 export function useLive<Name extends Extract<CallName, `GET ${string}`>>(
   name: Name,
   parameters: Calls[Name]["parameters"],
   options: Options = {},
 ) {
   const key = JSON.stringify([name, parameters]);
+  const loadOnce = (own: object) =>
+    call(name, own, undefined, { timeoutMs: options.timeoutMs }).catch((error: CallError) => {
+      // During an upgrade, a load balancer may choose a server that has no previews.
+      if (error.code !== "invalid_argument" || !("preview" in own)) throw error;
+      return call(name, { ...own, preview: undefined, brief: true });
+    });
   const query: Query = queries.get(key) ?? {
-    load: (consistency) =>
-      call(name, consistency === "latest" ? { ...parameters, consistency: undefined } : parameters).catch((error: CallError) => {
-        // During an upgrade, a load balancer may choose a server that has no previews.
-        if (error.code !== "invalid_argument" || !("preview" in parameters)) throw error;
-        return call(name, { ...parameters, preview: undefined, brief: true });
-      }),
+    load(consistency) {
+      const own: object = consistency === "latest" ? { ...parameters, consistency: undefined } : parameters;
+      return options.fillsPage ? fillPage(own, loadOnce) : loadOnce(own);
+    },
     data: signal(),
     error: signal(),
     options,
@@ -60,7 +85,7 @@ export function useLive<Name extends Extract<CallName, `GET ${string}`>>(
   };
   queries.set(key, query);
   query.options = options;
-  const { isEnabled = true } = options;
+  const isEnabled = (options.isEnabled ?? true) && isInReach(name);
   useEffect(() => {
     if (!isEnabled) return;
     query.users += 1;

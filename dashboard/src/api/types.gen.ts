@@ -135,6 +135,7 @@ export type BulkResponse = {
   status: BulkDone;
   stopped?: string;
   summary?: BulkSummary;
+  unsearched?: Array<string>;
   work_ids?: Array<JobId>;
 };
 
@@ -250,6 +251,7 @@ export type DiscardResponse = {
   more?: boolean;
   rev: Rev;
   status: string;
+  unsearched?: Array<string>;
 };
 
 export type Done = "added" | "claimed" | "no_work_available" | "started" | "completed" | "retrying" | "failed" | "released" | "cancelled" | "retried" | "created" | "updated" | "paused" | "resumed" | "purged" | "deleted" | "draining";
@@ -444,6 +446,7 @@ export type JobEdit = {
 export type JobFilter = {
   added_before_ms?: number;
   added_since_ms?: number;
+  archived?: boolean;
   ended_before_ms?: number;
   ended_since_ms?: number;
   error?: string;
@@ -572,6 +575,7 @@ export type NodeStatus = {
   summary: string;
   swim?: Swim;
   term: number;
+  token_queues?: Array<string>;
   troubles: Array<Trouble>;
   uptime_ms: number;
   version: string;
@@ -647,9 +651,12 @@ export type Queue = {
   max_leased: number | null;
   oldest_pending_ms: number | null;
   paused: boolean;
+  paused_until_ms?: number;
   private?: boolean;
   queue: QueueName;
+  rate?: number;
   rate_per_second: number | null;
+  rate_period_ms?: number;
   reserve_after_ms?: number;
   share_max_leased?: number;
   share_rate?: number;
@@ -907,7 +914,9 @@ export type SetQueueRequest = {
   max_leased?: (number | null);
   paused?: (boolean | null);
   private?: (boolean | null);
+  rate?: (number | null);
   rate_per_second?: (number | null);
+  rate_period_ms?: (DurationMs | null);
   request_id?: RequestId;
   reserve_after_ms?: (DurationMs | null);
   share_max_leased?: (number | null);
@@ -1440,6 +1449,7 @@ export interface Calls {
       consistency?: Freshness;
       by?: CountBy;
       retrying?: boolean;
+      archived?: boolean;
     };
     body: undefined;
     answer: CountResponse;
@@ -1511,6 +1521,7 @@ export interface Calls {
       brief?: boolean;
       preview?: boolean;
       retrying?: boolean;
+      archived?: boolean;
     };
     body: undefined;
     answer: ListResponse;
@@ -1644,3 +1655,18 @@ export const SCOPES: Record<keyof Calls, Scope[]> = {
   "POST /workers/{node_id}/drain": ["admin","manage"],
   "POST /workers/{node_id}/resume": ["admin","manage"],
 };
+
+/** A token for some queues can't make these calls. */
+export const CLUSTER_CALLS: Array<keyof Calls> = [
+  "GET /audit",
+  "GET /election/status",
+  "POST /election/transfer",
+  "GET /lease/status",
+  "GET /metrics",
+  "GET /peers",
+  "GET /usage",
+  "GET /workers",
+  "GET /workers/{node_id}",
+  "POST /workers/{node_id}/drain",
+  "POST /workers/{node_id}/resume",
+];

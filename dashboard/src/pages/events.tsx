@@ -4,8 +4,9 @@ import { useEvents } from "../api/events";
 import { knownWorker } from "../api/jobs";
 import { STALE, useLive } from "../api/live";
 import { useRecentEvents } from "../api/recent-events";
-import { isAllowed } from "../api/status";
+import { isAllowed, tokenQueues } from "../api/status";
 import type { AuditedCall, Event, EventType } from "../api/types.gen";
+import { WorkerLink } from "../parts/worker-link";
 import { chosen, href, setParameter } from "../router";
 import { callerOf, describeCall, detailsOf, isRefused } from "../text/audit";
 import { taskOf } from "../text/call";
@@ -43,7 +44,9 @@ const PHRASES: Partial<Record<EventType, [text: string, tone?: string]>> = {
 
 export function EventsPage() {
   const hasAudit = isAllowed("GET /audit");
-  const views: Record<string, { label: string; types?: string }> = { ...STREAMS, ...(hasAudit && { audit: { label: "Audit" } }) };
+  const { notable, jobs } = STREAMS;
+  const streams = tokenQueues.value ? { notable, jobs } : STREAMS;
+  const views: Record<string, { label: string; types?: string }> = { ...streams, ...(hasAudit && { audit: { label: "Audit" } }) };
   const view = chosen("show", views) ?? "notable";
   const types = views[view]?.types;
   const isPaused = useSignal(false);
@@ -136,9 +139,7 @@ function Sentence({ event }: { event: Event }) {
       </a>{" "}
       {text}{" "}
       {knownWorker(node_id) && (
-        <a class="soft" href={href("workers", node_id)}>
-          {type === "job_claimed" || type === "job_released" ? "by" : "on"} {node_id}
-        </a>
+        <WorkerLink name={node_id} link="soft" text={`${type === "job_claimed" || type === "job_released" ? "by" : "on"} ${node_id}`} />
       )}
     </>
   );

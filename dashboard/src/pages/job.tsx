@@ -1,11 +1,11 @@
 // One job: its timeline, error, output, payload and attempts.
-import { groupAction } from "../actions/bulk";
+import { discardableStates, groupAction } from "../actions/bulk";
 import { editJob, jobAction, moveJobBack, retryStoppedJob, runJobNow, sendMessage, startJobOver, wakeJob } from "../actions/job";
-import { CAN_MOVE_BACK, ENDED, fractionOf, HELD, isBatch, knownWorker, PARENT_TAG, WAITING } from "../api/jobs";
+import { CAN_MOVE_BACK, COST_TAG, ENDED, fractionOf, HELD, isBatch, knownWorker, PARENT_TAG, WAITING } from "../api/jobs";
 import type { Versioned } from "../api/client";
 import { pretty } from "../api/json";
 import { STALE, useLive } from "../api/live";
-import { outage } from "../api/status";
+import { isUpgrading, outage } from "../api/status";
 import type { Attempt, GetResponse, Job, WaitSummary } from "../api/types.gen";
 import { Children } from "../parts/children";
 import { groupQuery, useErrorGroups } from "../parts/error-groups";
@@ -14,6 +14,7 @@ import { Output } from "../parts/output";
 import { Saved, Topics } from "../parts/saved";
 import { Stopped } from "../parts/stopped";
 import { Timeline } from "../parts/timeline";
+import { WorkerLink } from "../parts/worker-link";
 import { href } from "../router";
 import { command } from "../text/command";
 import { capitalize, duration, firstLine, number, percent, plural, withoutBuiltins } from "../text/format";
@@ -98,16 +99,19 @@ export function JobPage({ name: id }: { name: string }) {
         parent="jobs"
         title={
           <>
-            <StateIcon state={state} /> <JobName job={job} />
+            <StateIcon state={state} /> <JobName job={job} /> {job.archived && <span class="badge quiet">archived</span>}
           </>
         }
       >
         {!isRemoved && <JobButtons job={job} wait={wait} />}
+        {job.archived && !isUpgrading.value && <ActionButton action={jobAction("discard", job)} />}
       </Header>
       {isRemoved && (
         <p class="callout">
-          <b>This job is no longer in its queue.</b> It was discarded, or its retention has ended.{" "}
-          {job.archived ? "This is the server's archived copy, which can't be changed or retried." : "Only its outcome is still known."}
+          <b>This job is no longer in its queue.</b>{" "}
+          {job.archived
+            ? "This is the server's archived copy, which can't be changed or retried."
+            : "It was discarded, or its retention has ended. Only its outcome is still known."}
         </p>
       )}
       {stopped && <Stopped stopped={stopped} />}
@@ -171,7 +175,7 @@ function JobButtons({ job, wait }: { job: Versioned<GetResponse>; wait: WaitSumm
       {state === "scheduled" && !wait && isWorkerJob && <ActionButton action={saved?.stopped ? retryStoppedJob(job) : runJobNow(job)} />}
       {(WAITING.includes(state) || state === "failed") && isWorkerJob && <ActionButton action={editJob(job)} />}
       {!hasEnded && <ActionButton action={jobAction("cancel", job)} />}
-      {state === "failed" && <ActionButton action={jobAction("discard", job)} />}
+      {discardableStates().includes(state) && <ActionButton action={jobAction("discard", job)} />}
     </>
   );
 }
@@ -316,9 +320,7 @@ function Attempts({ attempts }: { attempts: Attempt[] }) {
           return (
             <tr key={token}>
               <td>{attempt}</td>
-              <td class="wide">
-                {knownWorker(node_id) ? <a href={href("workers", node_id)}>{node_id}</a> : <span class="soft">not recorded</span>}
-              </td>
+              <td class="wide">{knownWorker(node_id) ? <WorkerLink name={node_id} /> : <span class="soft">not recorded</span>}</td>
               <td class="wide">
                 <Time at={claimed_at_ms} as="seconds" />
               </td>
@@ -342,7 +344,8 @@ function Attempts({ attempts }: { attempts: Attempt[] }) {
 
 function Details({ job }: { job: Job }) {
   const { queue, share, group, dead_letter_of, node_id, lease_ms, needs = {}, changes = [] } = job;
-  const tags = Object.entries(job.tags);
+  const { [COST_TAG]: cost, ...otherTags } = job.tags;
+  const tags = Object.entries(otherTags);
   return (
     <dl class="facts">
       <Fact name="Queue">
@@ -367,13 +370,8 @@ function Details({ job }: { job: Job }) {
         )}
       </Fact>
       <Fact name="Priority">{!isBatch(job) && job.priority}</Fact>
-      <Fact name="Worker">
-        {knownWorker(node_id) && (
-          <a class="link" href={href("workers", node_id)}>
-            {node_id}
-          </a>
-        )}
-      </Fact>
+      <Fact name="Cost">{cost && (/^\d+$/.test(cost) ? number(Number(cost)) : cost)}</Fact>
+      <Fact name="Worker">{knownWorker(node_id) && <WorkerLink name={node_id} link="link" />}</Fact>
       <Fact name="Max. attempts">{!isBatch(job) && (job.max_attempts === ATTEMPTS_UNLIMITED ? "no limit" : job.max_attempts)}</Fact>
       <Fact name="Lease">{!isBatch(job) && lease_ms && duration(lease_ms)}</Fact>
       <Fact name="Needs">

@@ -1,7 +1,7 @@
 // The jobs that meet the conditions in the URL, newest first.
 import { useSignal } from "@preact/signals";
 import { useEffect, useState } from "preact/hooks";
-import { bulkAction, matching, moveJobs, moveJobsBack, selected, type Target } from "../actions/bulk";
+import { bulkAction, discardableStates, matching, moveJobs, moveJobsBack, selected, type Target } from "../actions/bulk";
 import { addJob } from "../actions/job";
 import {
   CAN_MOVE_BACK,
@@ -19,12 +19,12 @@ import {
   type Counts,
 } from "../api/jobs";
 import { STALE, useLive } from "../api/live";
-import { isAllowed, status } from "../api/status";
+import { isAllowed, isUpgrading, status } from "../api/status";
 import type { Job, JobState } from "../api/types.gen";
 import { FilterBar } from "../parts/filter-bar";
 import { JobName } from "../parts/job-name";
 import { STATE_GROUPS } from "../parts/totals";
-import { href, route, withParameter } from "../router";
+import { href, navigate, route, withParameter } from "../router";
 import { taskOf } from "../text/call";
 import { command, filterFlags } from "../text/command";
 import { problemOf } from "../text/filter";
@@ -42,22 +42,25 @@ const TABS: { title: string; states: JobState[]; retrying?: "true" }[] = [
   { title: "Failed", states: ["failed"] },
   { title: "Retrying", states: RETRYING, retrying: "true" },
   ...STATE_GROUPS.filter(({ title }) => title !== "Failed"),
+  { title: "Finished", states: ENDED },
 ];
 /** Counting retries reads all waiting jobs. With more than this many, only the open tab does so. */
 const RETRY_COUNT_MAX = 50_000;
 const ALL_STATES = [...WAITING, ...HELD, ...ENDED];
+/** A search of the archive reads the server's disk, and can take seconds. */
+const ARCHIVE_POLLING = { everyMs: 60_000, timeoutMs: 120_000 };
 
 /** Counts the matching jobs in each state. Counting reads all jobs, so the status is used where it has the numbers. */
-function useCounts(query: URLSearchParams, isEnabled: boolean): Counts | undefined {
+function useCounts(query: URLSearchParams, isEnabled: boolean): { counts?: Counts; error?: Error } {
   const conditions = withParameter(query, "state");
   const work = status.value?.work;
   const known = conditions.size === 0 ? work?.by_status : conditions.size === 1 ? work?.queues[conditions.get("queue") ?? ""] : undefined;
-  const { data } = useLive(
+  const { data, error } = useLive(
     "GET /work/count",
     { ...parametersOf(conditions), by: "state", ...STALE },
-    { everyMs: 10_000, isEnabled: isEnabled && !known },
+    { everyMs: 10_000, ...(query.has("archived") && ARCHIVE_POLLING), isEnabled: isEnabled && !known },
   );
-  return isEnabled ? (known ?? data?.states) : undefined;
+  return isEnabled ? { counts: known ?? data?.states, error } : {};
 }
 
 export function JobsPage() {
@@ -68,23 +71,36 @@ export function JobsPage() {
   /** The selected jobs. The list stands still while there are any, so that rows don't move under the pointer. */
   const [selection, setSelection] = useState<Job[]>([]);
   const parameters = { ...parametersOf(query), limit: PAGE_SIZE, after, order: "newest", preview: true, ...STALE } as const;
-  const { data, error } = useLive("GET /work/list", parameters, { everyMs: selection.length ? Infinity : 4_000, isEnabled: !problem });
+  const hasArchive = query.has("archived");
+  const withoutArchive = withParameter(query, "archived");
+  const polling = { everyMs: 4_000, ...(hasArchive && ARCHIVE_POLLING), ...(selection.length > 0 && { everyMs: Infinity }) };
+  const { data, error } = useLive("GET /work/list", parameters, { ...polling, fillsPage: true, isEnabled: !problem });
   useEffect(() => setSelection([]), [String(route.value.query)]);
   // An action reloads the list, and ends the selection of the jobs that it changed.
   useEffect(() => setSelection((old) => old.filter((job) => data?.items.some((other) => isSame(job, other)))), [data]);
-  const counts = useCounts(withParameter(query, "retrying"), !problem);
+  const { counts, error: countError } = useCounts(withParameter(query, "retrying"), !problem);
   const isRetrying = query.has("retrying");
   const isCheap = sumOf(status.value?.work.by_status ?? {}, RETRYING) <= RETRY_COUNT_MAX;
-  const retries = useCounts(withParameter(query, "retrying", "true"), !problem && (isRetrying || isCheap));
+  const retries = useCounts(withParameter(withoutArchive, "retrying", "true"), !problem && (isRetrying || isCheap)).counts;
+  const isCounting = hasArchive && !problem && !counts && !countError;
   const countOf = (states: JobState[], among?: Counts) => among && sumOf(among, states.length ? states : ALL_STATES);
   const states = statesOf(query);
   const total = countOf(states, isRetrying ? retries : counts);
   const jobs = data?.items ?? [];
   const hasGroup = !problem && query.has("error_group");
-  const group = useLive("GET /work/errors", { ...parametersOf(query), ...STALE }, { everyMs: 4_000, isEnabled: hasGroup }).data?.errors[0];
+  const group = useLive("GET /work/errors", { ...parametersOf(withoutArchive), ...STALE }, { everyMs: 4_000, isEnabled: hasGroup }).data
+    ?.errors[0];
   return (
     <>
       <Header title="Jobs">
+        <label class="buttons archive">
+          <input
+            type="checkbox"
+            checked={hasArchive}
+            onChange={() => navigate(href("jobs", "", hasArchive ? withoutArchive : withParameter(query, "archived", "true")))}
+          />
+          Include the archive
+        </label>
         <ActionButton action={addJob(query.get("queue") ?? undefined)} />
       </Header>
       <div class="job-list">
@@ -102,12 +118,14 @@ export function JobsPage() {
                 )}
                 aria-current={tab.retrying ? isRetrying : !isRetrying && tab.states.join() === states.join()}
               >
-                {tab.title} {count !== undefined && <b>{number(count)}</b>}
+                {tab.title} {count === undefined ? isCounting && !tab.retrying && <b aria-hidden="true">…</b> : <b>{number(count)}</b>}
               </a>
             );
           })}
         </nav>
         <ErrorBox error={problem ? new Error(`${problem} Remove it to see jobs.`) : error} />
+        {hasArchive && !problem && !data && !error && <Empty title="Searching…" />}
+        {data?.next && !jobs.length && <Empty title="No match so far, but there are more jobs to search." />}
         {data && !jobs.length && !data.next && (after ? <Empty title="No more jobs on this page." /> : <NoJobs query={query} />)}
         {jobs.length > 0 &&
           isAllowed("POST /work/bulk") &&
@@ -123,7 +141,7 @@ export function JobsPage() {
             />
           ) : (
             <BulkBar
-              title={total === undefined ? "All matching" : `${number(total)} matching`}
+              title={total === undefined ? `All matching${isCounting ? " (counting…)" : ""}` : `${number(total)} matching`}
               states={states}
               target={matching(query)}
               shown={jobs}
@@ -139,7 +157,7 @@ export function JobsPage() {
           )}
           {data?.next && (
             <a class="button" href={href("jobs", "", withParameter(query, "after", data.next))}>
-              Next page
+              {jobs.length < PAGE_SIZE ? "Search further" : "Next page"}
             </a>
           )}
         </footer>
@@ -148,17 +166,21 @@ export function JobsPage() {
   );
 }
 
-const isSame = (one: Job, other: Job) => one.work_id === other.work_id && one.state === other.state && one.queue === other.queue;
+/** The archive may have several jobs with one id. */
+const keyOf = ({ work_id, archived, ended_at_ms }: Job) => (archived ? `${work_id} ${ended_at_ms}` : work_id);
+
+const isSame = (one: Job, other: Job) => keyOf(one) === keyOf(other) && one.state === other.state && one.queue === other.queue;
 
 /** Offers the actions that are possible in all of `states`. `shown` has the target's jobs on this page. */
 function BulkBar({ title, states, target, shown }: { title: string; states: JobState[]; target: Target; shown: Job[] }) {
   const areAll = (allowed: JobState[]) => states.length > 0 && states.every((state) => allowed.includes(state));
+  const hasArchived = target.hasArchived && states.some((state) => ENDED.includes(state));
   const actions = [
-    areAll(ENDED) && bulkAction("retry", target),
-    areAll([...WAITING, "failed"]) && moveJobs(target),
-    areAll(CAN_MOVE_BACK) && shown.some((job) => job.dead_letter_of) && moveJobsBack(target),
+    !hasArchived && areAll(ENDED) && bulkAction("retry", target),
+    !hasArchived && areAll([...WAITING, "failed"]) && moveJobs(target),
+    !hasArchived && areAll(CAN_MOVE_BACK) && shown.some((job) => job.dead_letter_of) && moveJobsBack(target),
     areAll([...WAITING, ...HELD]) && bulkAction("cancel", target),
-    areAll(["failed"]) && bulkAction("discard", target),
+    !(hasArchived && isUpgrading.value) && areAll(discardableStates()) && bulkAction("discard", target),
   ].filter((action) => action !== false);
   return (
     <div class="buttons bulk" role="group" aria-label="Bulk actions">
@@ -166,7 +188,7 @@ function BulkBar({ title, states, target, shown }: { title: string; states: JobS
       {actions.map((action) => (
         <ActionButton key={action.label} action={action} />
       ))}
-      {!actions.length && <span class="soft wide">Choose jobs of one state to retry, move or cancel them.</span>}
+      {!actions.length && <span class="soft wide">Choose jobs of one state to retry, move, cancel or discard them.</span>}
     </div>
   );
 }
@@ -196,11 +218,11 @@ function JobTable({ jobs, selection, onSelect }: { jobs: Job[]; selection: Job[]
       <tbody>
         {jobs.map((job) => {
           const { work_id, state, queue, attempt = 0 } = job;
-          const others = selection.filter((other) => other.work_id !== work_id);
+          const others = selection.filter((other) => keyOf(other) !== keyOf(job));
           const isSelected = others.length < selection.length;
           const detail = detailOf(job);
           return (
-            <tr key={work_id} class={isSelected ? "selected" : undefined}>
+            <tr key={keyOf(job)} class={isSelected ? "selected" : undefined}>
               {canSelect && (
                 <td class="select">
                   <input
@@ -214,7 +236,7 @@ function JobTable({ jobs, selection, onSelect }: { jobs: Job[]; selection: Job[]
               <th scope="row">
                 <StateIcon state={state} /> <JobName job={job} link="row-link" />
                 <p class="remark">
-                  {queue}
+                  {job.archived && <span class="badge quiet">archived</span>} {queue}
                   {attempt > (currentError(job) ? 0 : 1) && ` · ${plural(attempt, "attempt")}`}
                   {taskOf(job) && !isBatch(job) && <span class="wide"> · {work_id}</span>}
                 </p>
@@ -258,8 +280,11 @@ function NoJobs({ query }: { query: URLSearchParams }) {
         <Command text={`queue add --payload '{"n": 1}'`} />
       </Empty>
     );
+  const title = query.has("archived")
+    ? "No job matches, not even in this server's archive."
+    : "No job matches. Finished jobs move to the archive after their retention; failed jobs stay until you retry or discard them.";
   return (
-    <Empty title="No job matches. Finished jobs leave this list after their retention; failed jobs stay until you retry or discard them.">
+    <Empty title={title}>
       <Command text={command("list", ...filterFlags(query))} />
     </Empty>
   );

@@ -1,8 +1,9 @@
 // Says whether all is well. If it isn't: what failed, since when, why, and the button that fixes it.
 import { useMemo } from "preact/hooks";
 import { now } from "../api/clock";
-import { useLive } from "../api/live";
-import { statusError } from "../api/status";
+import { sumOf, WAITING } from "../api/jobs";
+import { STALE, useLive } from "../api/live";
+import { statusError, tokenQueues } from "../api/status";
 import type { LeaderChange, NodeStatus, Trouble } from "../api/types.gen";
 import { ErrorGroups } from "../parts/error-groups";
 import { byAttention, NoQueues, QueueTable } from "../parts/queue-table";
@@ -26,12 +27,22 @@ const isAboutFailedJobs = ({ code, subject }: Trouble) => code === "dead_letters
 /** With these problems, the page must not claim that a leader change lost no job. */
 const mayHaveLostJobs = ({ code }: Trouble) => code === "replicas_differ" || code === "two_clusters";
 
+/** Returns the end of each queue's timed pause, which the status lacks. */
+function usePauseEnds(isEnabled: boolean) {
+  const { data } = useLive("GET /queues", { limit: 1_000, ...STALE }, { everyMs: 10_000, isEnabled });
+  return new Map(data?.queues.map(({ queue, paused_until_ms }) => [queue, paused_until_ms]));
+}
+
 export function Overview({ status }: { status: NodeStatus }) {
   const { work, troubles: [worst, ...others] = [] } = status;
-  const rows = byAttention(Object.entries(work.queues).map(([queue, counts]) => ({ ...counts, queue, by_status: counts }))).slice(
-    0,
-    QUEUES_MAX,
-  );
+  const pauseEnds = usePauseEnds(sumOf(work.by_status, WAITING) > 0);
+  const queues = Object.entries(work.queues).map(([queue, counts]) => ({
+    ...counts,
+    queue,
+    by_status: counts,
+    paused_until_ms: pauseEnds.get(queue),
+  }));
+  const rows = byAttention(queues).slice(0, QUEUES_MAX);
   const history = useHistory(rows.map(({ queue }) => queue));
   const changes = useLive("GET /election/status", {}, { changesWith: status.leader_id ? status.term : 0 }).data?.changes ?? [];
   const markers = changes.flatMap((change, index) =>
@@ -57,6 +68,7 @@ export function Overview({ status }: { status: NodeStatus }) {
       </div>
       <Panel
         title="Queues"
+        note={tokenQueues.value && `Your token is for ${tokenQueues.value}`}
         side={
           rows.length > 0 && (
             <a class="link" href={href("queues")}>

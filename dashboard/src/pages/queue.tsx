@@ -2,14 +2,15 @@
 import { matching, moveJobsBack } from "../actions/bulk";
 import { addJob } from "../actions/job";
 import { toggleWorker } from "../actions/member";
-import { describeLimit, editLimits, LIMIT_NAMES, LIMITS, purgeQueue, toggleQueue } from "../actions/queue";
+import { describeLimit, editLimits, keepQueuePaused, LIMIT_NAMES, LIMITS, pauseEndOf, purgeQueue, toggleQueue } from "../actions/queue";
 import { CAN_MOVE_BACK, sumOf } from "../api/jobs";
 import { STALE, useLive } from "../api/live";
-import { outage } from "../api/status";
+import { isInReach, outage } from "../api/status";
 import type { Job, Queue, Worker } from "../api/types.gen";
 import { ErrorGroups } from "../parts/error-groups";
 import { LimitedShares } from "../parts/limited-shares";
 import { NoWorkers } from "../parts/no-workers";
+import { PauseBadge } from "../parts/pause-badge";
 import { RunningJobs, useRunningJobs } from "../parts/running-jobs";
 import { Throughput, useHistory } from "../parts/throughput";
 import { Totals } from "../parts/totals";
@@ -32,19 +33,21 @@ export function QueuePage({ name }: { name: string }) {
         <ErrorBox error={error} />
       </>
     );
+  const hasWorkers = isInReach("GET /workers");
   const isWaiting = !outage.value && why?.reasons.some(({ code }) => !["empty", "leased", "next"].includes(code));
   return (
     <>
       <Header
         title={
           <>
-            {name} {queue.paused && <span class="badge">paused</span>}
+            {name} <PauseBadge queue={queue} />
           </>
         }
         parent="queues"
       >
         <MoveBackButton queue={queue} />
         <ActionButton action={addJob(name)} />
+        {pauseEndOf(queue) !== undefined && <ActionButton action={keepQueuePaused(name)} />}
         <ActionButton action={toggleQueue(name, queue)} />
         {queue.jobs > 0 && <ActionButton action={purgeQueue(queue)} />}
       </Header>
@@ -80,13 +83,15 @@ export function QueuePage({ name }: { name: string }) {
           ))}
         </dl>
       </Panel>
-      <div class="two">
+      <div class={hasWorkers ? "two" : undefined}>
         <Panel title="Running" note={queue.leased > 0 && plural(queue.leased, "job")}>
           {running.length ? <RunningJobs jobs={running} beside="node_id" /> : <Empty title="No job of this queue is running." />}
         </Panel>
-        <Panel title="Workers">
-          <QueueWorkers name={name} running={running} />
-        </Panel>
+        {hasWorkers && (
+          <Panel title="Workers">
+            <QueueWorkers name={name} running={running} />
+          </Panel>
+        )}
       </div>
     </>
   );

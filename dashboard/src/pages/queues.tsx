@@ -1,7 +1,7 @@
 // All queues.
 import { useMemo } from "preact/hooks";
 import { addJob } from "../actions/job";
-import { describeLimit } from "../actions/queue";
+import { describeLimit, limitOf } from "../actions/queue";
 import { STALE, useLive } from "../api/live";
 import type { Queue } from "../api/types.gen";
 import { byAttention, NoQueues, QueueTable } from "../parts/queue-table";
@@ -15,10 +15,10 @@ import { Empty, ErrorBox, Header } from "../ui/layout";
 const ROWS_MAX = 100;
 
 function limitsOf(queue: Queue): string {
-  const { max_leased, rate_per_second, max_jobs, max_bytes, share_max_leased, share_rate } = queue;
+  const { max_leased, max_jobs, max_bytes, share_max_leased, share_rate } = queue;
   const limits = [
     max_leased !== null && `${number(max_leased)} at a time`,
-    rate_per_second !== null && `${number(rate_per_second)} per second`,
+    limitOf(queue, "rate") && describeLimit(queue, "rate"),
     max_jobs !== null && plural(max_jobs, "job"),
     max_bytes !== null && bytes(max_bytes),
   ].filter(Boolean);

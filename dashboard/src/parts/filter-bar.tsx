@@ -8,7 +8,7 @@ import { canBeJobId, splitPair } from "../api/jobs";
 import { STALE } from "../api/live";
 import { status } from "../api/status";
 import { href, navigate } from "../router";
-import { conditionOf, CONDITIONS, isTime, looksLikeCondition, parseConditions } from "../text/filter";
+import { conditionOf, CONDITIONS, isTime, looksLikeCondition, parseConditions, SWITCHES } from "../text/filter";
 import { shortKey, time } from "../text/format";
 import { Icon } from "../ui/icon";
 
@@ -39,7 +39,7 @@ export function FilterBar({ query, text, groupLabel }: Props) {
   const problem = useSignal("");
   const isOpen = useSignal(false);
   const active = useSignal(-1);
-  const chips = [...query].filter(([key, value]) => key !== "state" && `${key}=${value}` !== "retrying=true");
+  const chips = [...query].filter(([key, value]) => key !== "state" && !(SWITCHES.includes(key) && value === "true"));
 
   function describe([key, value]: [string, string]) {
     const name = CONDITIONS.find((condition) => condition.key === key)?.word ?? key;

@@ -1,5 +1,5 @@
 // A table of queues, with the reason why a slow queue is waiting.
-import { toggleQueue } from "../actions/queue";
+import { isPaused, toggleQueue, type Pause } from "../actions/queue";
 import { HELD, sumOf, type Counts } from "../api/jobs";
 import { STALE, useLive } from "../api/live";
 import { outage, status } from "../api/status";
@@ -10,6 +10,7 @@ import { ActionButton } from "../ui/action-button";
 import { Sparkline } from "../ui/chart";
 import { Empty } from "../ui/layout";
 import { Command, Message } from "../ui/text";
+import { PauseBadge } from "./pause-badge";
 import { seriesOf, type History } from "./throughput";
 import { troublesOfWorkers } from "./troubles";
 
@@ -18,15 +19,14 @@ const SLOW_MS = 30_000;
 /** Each reason takes a call, so only the first rows have one. */
 const REASONS_MAX = 8;
 
-export interface QueueRow {
+export interface QueueRow extends Pause {
   queue: string;
   by_status: Counts;
-  paused: boolean;
   oldest_pending_ms: number | null;
   limits?: string;
 }
 
-const isSlow = ({ paused, oldest_pending_ms }: QueueRow) => !paused && (oldest_pending_ms ?? 0) > SLOW_MS;
+const isSlow = (row: QueueRow) => !isPaused(row) && (row.oldest_pending_ms ?? 0) > SLOW_MS;
 
 /** Sorts queues in the order of their troubles, then slow ones, then by name. Rows don't jump when a count changes. */
 export function byAttention(rows: QueueRow[]): QueueRow[] {
@@ -64,7 +64,7 @@ export function QueueTable({ rows, history, hasButtons }: { rows: QueueRow[]; hi
                 <a class="row-link" href={href("queues", row.queue)}>
                   {row.queue}
                 </a>{" "}
-                {row.paused && <span class="badge">paused</span>}
+                <PauseBadge queue={row} />
                 {row.limits && <p class="remark">{row.limits}</p>}
                 {unattended && (
                   <p class="remark">

@@ -6,11 +6,16 @@ export function Notices() {
   return (
     <div class="notices" role="status">
       {notices.value.map((notice) => {
-        const { text, isError, undo } = notice;
+        const { text, isError, isWarning, undo } = notice;
         return (
           <p key={notice}>
-            <Icon name={isError ? "close" : "done"} />
+            <Icon name={isError || isWarning ? "close" : "done"} />
             <span>{text}</span>
+            {isWarning && (
+              <button type="button" class="link" onClick={() => dismiss(notice)}>
+                Dismiss
+              </button>
+            )}
             {undo && (
               <button
                 type="button"

@@ -2,16 +2,17 @@
 import { signal, useSignal } from "@preact/signals";
 import { start, type Action, type Form } from "../actions/action";
 import { addJob } from "../actions/job";
-import { toggleQueue } from "../actions/queue";
+import { isPaused, toggleQueue } from "../actions/queue";
 import { editSchedule } from "../actions/schedule";
 import { canBeJobId } from "../api/jobs";
 import { STALE, useLive } from "../api/live";
 import { isAllowed } from "../api/status";
-import { href, navigate, PAGES, type Page } from "../router";
+import { href, navigate, type Page } from "../router";
 import { nextTheme } from "../settings";
 import { capitalize } from "../text/format";
 import { Icon, type IconName } from "../ui/icon";
 import { Modal } from "../ui/modal";
+import { shownPages } from "./pages";
 
 const RESULTS_MAX = 12;
 
@@ -41,16 +42,17 @@ function useEntries(): Entry[] {
   const workers = useLive("GET /workers", parameters, { everyMs: 10_000 }).data?.workers ?? [];
   const schedules = useLive("GET /schedules", parameters, { everyMs: 10_000 }).data?.schedules ?? [];
   return [
-    ...PAGES.map((page) => linkEntry(page, capitalize(page), "page", href(page))),
+    ...shownPages().map((page) => linkEntry(page, capitalize(page), "page", href(page))),
     linkEntry("jobs", "Failed jobs", "dead letters", href("jobs", "", { state: "failed" })),
     ...actionEntry("plus", addJob()),
     ...actionEntry("plus", editSchedule()),
     ...queues.map(({ queue }) => linkEntry("queues", queue, "queue")),
     ...workers.map(({ node_id }) => linkEntry("workers", node_id, "worker")),
     ...schedules.map(({ schedule }) => linkEntry("schedules", schedule, "schedule")),
-    ...queues.flatMap(({ queue, paused }) =>
-      actionEntry(paused ? "play" : "pause", toggleQueue(queue, { paused }), `${paused ? "Resume" : "Pause"} ${queue}`),
-    ),
+    ...queues.flatMap((queue) => {
+      const action = toggleQueue(queue.queue, queue);
+      return actionEntry(isPaused(queue) ? "play" : "pause", action, `${action.label} ${queue.queue}`);
+    }),
     { icon: "dark", title: "Change the theme", kind: "light, dark", run: nextTheme },
   ];
 }

@@ -1,8 +1,9 @@
 // Keyboard shortcuts, and the dialog that lists them.
 import { signal } from "@preact/signals";
-import { href, navigate, PAGES } from "../router";
+import { href, navigate } from "../router";
 import { hasShortcuts, nextTheme } from "../settings";
 import { Modal } from "../ui/modal";
+import { shownPages } from "./pages";
 import { isPaletteOpen } from "./palette";
 
 export const isHelpOpen = signal(false);
@@ -38,7 +39,7 @@ export function onKeyDown(event: KeyboardEvent) {
   }
   const isTyping = (event.target as Element).matches("input:not([type=checkbox]), textarea, select");
   if (!hasShortcuts.value || metaKey || ctrlKey || altKey || isTyping) return;
-  const page = previousKey === "g" && PAGES.find((name) => name[0] === key);
+  const page = previousKey === "g" && shownPages().find((name) => name[0] === key);
   const run = page ? () => navigate(href(page)) : SHORTCUTS[key]?.run;
   previousKey = key;
   if (!run) return;
@@ -52,7 +53,7 @@ export function ShortcutHelp() {
   const rows = [
     { help: "Search", keys: ["Ctrl", "K"] },
     ...Object.entries(SHORTCUTS).map(([key, { help }]) => ({ help, keys: [key] })),
-    ...PAGES.map((page) => ({ help: `Go to ${page}`, keys: ["g", page.charAt(0)] })),
+    ...shownPages().map((page) => ({ help: `Go to ${page}`, keys: ["g", page.charAt(0)] })),
   ];
   return (
     <Modal label="Keyboard shortcuts" class="shortcuts" onClose={close}>

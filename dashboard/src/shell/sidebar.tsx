@@ -1,10 +1,11 @@
 // The navigation, and the state of the connection.
 import { token } from "../api/client";
 import { failedCount, outage, status, statusError } from "../api/status";
-import { href, PAGES, route, type Page } from "../router";
+import { href, route, type Page } from "../router";
 import { hasShortcuts, nextTheme, theme } from "../settings";
 import { capitalize } from "../text/format";
 import { Icon, type IconName } from "../ui/icon";
+import { shownPages } from "./pages";
 import { isPaletteOpen } from "./palette";
 import { isHelpOpen } from "./shortcuts";
 
@@ -51,7 +52,7 @@ export function Sidebar() {
         <Icon name="search" /> Search <kbd>{hasShortcuts.value ? "/" : "Ctrl K"}</kbd>
       </button>
       <ul>
-        {PAGES.map((page) => {
+        {shownPages().map((page) => {
           const [count = 0, meaning] = badges[page] ?? [];
           return (
             <li key={page}>

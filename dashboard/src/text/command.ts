@@ -19,6 +19,7 @@ export const flags = (values: Record<string, string | number | undefined>) =>
 export function filterFlags(query: URLSearchParams): string[] {
   return [...query].flatMap(([key, value]) => {
     if (key === "tag") return flags({ tag: splitPair(value).join("=") });
+    if (key === "archived") return ["--archived"];
     const name = FILTER_FLAGS[key] ?? key.replace(/_ms$/, "").replaceAll("_", "-");
     return flags({ [name]: key.endsWith("_ms") ? new Date(Number(value)).toJSON() : value });
   });

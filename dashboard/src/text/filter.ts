@@ -25,7 +25,9 @@ export const CONDITIONS: Condition[] = [
   { key: "added_before_ms", word: "older", help: "added longer ago than" },
   { key: "error_group", word: "group", help: "the error group" },
 ];
-const LINK_KEYS = [...CONDITIONS.map(({ key }) => key), "state", "retrying", "ended_since_ms", "ended_before_ms"];
+/** The conditions that are `true` or absent. */
+export const SWITCHES = ["retrying", "archived"];
+const LINK_KEYS = [...CONDITIONS.map(({ key }) => key), "state", ...SWITCHES, "ended_since_ms", "ended_before_ms"];
 const NEXT_CONDITION = new RegExp(String.raw`\s(?=(?:${CONDITIONS.map(({ word }) => word).join("|")}):)`, "i");
 /** The end of the year 9999, after which `queue` reads no time. */
 const TIME_MAX_MS = Date.UTC(9999, 11, 30);
@@ -76,7 +78,7 @@ export function problemOf(query: URLSearchParams): string | undefined {
     if (!value) return `The filter “${key}” has no value.`;
     if (key.endsWith("_ms") && !isTime(value)) return `The filter “${key}” must be a time in ms since 1970.`;
     if (key === "tag" && !value.includes(":")) return `The filter “tag” must have a key and a value.`;
-    if (key === "retrying" && value !== "true") return `The filter “retrying” must be “true”.`;
+    if (SWITCHES.includes(key) && value !== "true") return `The filter “${key}” must be “true”.`;
     const name = key === "tag" ? `tag ${splitPair(value)[0]}` : key;
     if (key !== "state" && seen.has(name)) return `The filter “${name}” is there twice.`;
     seen.add(name);

@@ -2,7 +2,17 @@
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
-import { notify, opened, OverridableError, start, type Action, type Confirmation, type Field, type Form } from "../actions/action";
+import {
+  noticeOf,
+  notify,
+  opened,
+  OverridableError,
+  start,
+  type Action,
+  type Confirmation,
+  type Field,
+  type Form,
+} from "../actions/action";
 import { runTrial, type Trial } from "../actions/trial";
 import { CallError } from "../api/client";
 import { refreshAll, STALE, useLive } from "../api/live";
@@ -45,7 +55,7 @@ function Frame({ title, button, tone = "primary", command, run, extraButton, isD
     done.value = 0;
     error.value = undefined;
     try {
-      notify({ text: await run({ onDone: (count) => (done.value = count), signal }) });
+      notify(noticeOf(await run({ onDone: (count) => (done.value = count), signal })));
       if (!signal.aborted) close();
     } catch (caught) {
       error.value = caught as Error;

@@ -93,8 +93,8 @@ export async function startCluster({
   const ca = isOpen ? undefined : asOperator("ca");
   for (const node of nodes) {
     const own = ["--node-id", node.name, "--data-dir", join(folder, node.name), "--listen", node.address, "--peer-listen", node.peer];
-    node.start = () => {
-      Object.assign(node, run(["serve", ...own, ...flags], { env, stdio: ["ignore", "ignore", "pipe"] }));
+    node.start = (...extraFlags) => {
+      Object.assign(node, run(["serve", ...own, ...flags, ...extraFlags], { env, stdio: ["ignore", "ignore", "pipe"] }));
       node.child.stderr.on("data", (part) => logs.set(node, `${logs.get(node) ?? ""}${part}`.slice(-4000)));
       return node;
     };
@@ -130,7 +130,8 @@ export async function startCluster({
     get: (path) => send("GET", path).then(JSON.parse),
     post: (path, body = {}, token) => send("POST", path, body, token).then(JSON.parse),
     put: (path, body) => send("PUT", path, body).then(JSON.parse),
-    createToken: (name, scope) => asOperator("token", "create", name, "--scope", scope, "-o", "plain"),
+    createToken: (name, scope, queues = []) =>
+      asOperator("token", "create", name, "--scope", scope, ...queues.flatMap((queue) => ["--queue", queue]), "-o", "plain"),
     async stop() {
       try {
         const { tokens } = isOpen ? { tokens: [] } : await until("the tokens are listed", () => cluster.get("/tokens"));
@@ -178,6 +179,21 @@ export async function finishJobs(cluster, queue, count, errorOf) {
     await Promise.all(items.map(finish));
     done += items.length;
   }
+}
+
+/** Moves the completed and cancelled jobs of a single server to its archive. The shortest retention is minutes, so a lack of memory evicts them. */
+export async function archiveFinishedJobs(cluster) {
+  const [node] = cluster.nodes;
+  const expected = (await cluster.get("/status")).archive.jobs + (await cluster.get("/work/count?state=completed,cancelled")).count;
+
+  await node.kill();
+  node.start("--memory-max-bytes", "1");
+  await until("the jobs are archived", async () => (await cluster.get("/status")).archive.jobs >= expected, 90_000);
+
+  node.child.kill("SIGTERM");
+  await once(node.child, "exit", { signal: AbortSignal.timeout(60_000) });
+  node.start();
+  await until("the server accepts jobs again", () => cluster.post("/work/add", { work_id: `after-${expected}`, queue: "after-eviction" }));
 }
 
 export async function addFailedJobs(cluster, queue, count, errorOf, fields) {
