@@ -8,7 +8,7 @@ use super::{
     fields::Fields,
     query::{self, NonStringParameters},
 };
-use crate::queue::{Rev, Scope};
+use crate::queue::{QueuePattern, Rev, Scope};
 
 /// The response to `GET /health`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -109,6 +109,10 @@ pub struct NodeStatus {
     /// The scopes that the caller has at this server, from where it calls. A call requires one of its `x-scopes`.
     #[schemars(with = "Vec<Scope>")]
     pub scopes: Vec<String>,
+    /// The queues of the caller's access token, if it has only some. Then `work` and `troubles` are only about these queues,
+    /// `swim` is absent, and the counts in `archive` are 0.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub token_queues: Vec<QueuePattern>,
     /// All problems that this server has detected, the most severe first. Within a severity, problems that began or
     /// grew in the last ten minutes come first.
     pub troubles: Vec<Problem>,

@@ -29,7 +29,7 @@ pub struct CreateTokenRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<DurationMs>", extend("minimum" = EXPIRES_IN_MS.start(), "maximum" = EXPIRES_IN_MS.end()))]
     pub expires_in_ms: Option<u64>,
-    /// The queues whose jobs the token may add, claim, cancel and read; `*` stands for any characters. Default: all.
+    /// The queues to which the token's scopes apply; `*` stands for any characters. Default: all.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = QUEUES_MAX), extend("examples" = [["mail*"]]))]
     pub queues: Vec<QueuePattern>,

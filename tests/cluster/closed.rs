@@ -205,12 +205,6 @@ fn only_a_server_with_the_key_and_its_own_name_is_a_peer() {
     assert!(as_server(0, &[key(FIRST)], "n2"), "the hello itself is in order");
 }
 
-/// The calls that a token for some queues allows, as far as its scopes do.
-const OF_SINGLE_JOBS: &str = "/aws-key /openapi.json /work/add /work/add_batch /work/cancel /work/claim /work/claim_batch \
-    /work/complete /work/complete_batch /work/count /work/fail /work/get/{work_id} /work/heartbeat /work/release \
-    /work/save /work/saved/{work_id} /work/wait /work/proceed /work/wake /work/send /work/restart /work/announce \
-    /work/start /work/logs /work/logs/{work_id} /work/children /work/children/{work_id}";
-
 #[test]
 #[ignore = "slow"]
 fn bench_names_a_missing_scope_and_counts_the_servers_that_it_measures() {
@@ -299,10 +293,7 @@ fn each_call_is_open_to_exactly_the_tokens_that_it_names() {
                 let includes =
                     |wanted: &Value| wanted == scope || (wanted == "read" && *scope == "work");
                 let is_allowed = (*scope == "admin" || scopes.iter().any(includes))
-                    && (*has_all_queues
-                        || first == "GET /queues/name"
-                        || first == "PUT /schedules/name"
-                        || OF_SINGLE_JOBS.split(' ').any(|it| it == path));
+                    && (*has_all_queues || operation["x-restricted-tokens"] == true);
                 let cell = format!("{first} for {scope}, all queues: {has_all_queues}");
                 assert_eq!(status(Some(token)), expected(is_allowed, 403), "{cell}");
             }

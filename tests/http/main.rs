@@ -42,6 +42,7 @@ mod proceed;
 mod queues;
 mod read;
 mod reference;
+mod restricted_tokens;
 mod retention;
 mod retry;
 mod rules;

@@ -101,6 +101,8 @@ impl<'document> Reference<'document> {
         let scopes = operation["x-scopes"].as_array().into_iter().flatten();
         let scopes: Vec<String> = scopes.map(|scope| format!("`{}`", string(scope))).collect();
         let access = if scopes.is_empty() { "everyone".to_owned() } else { scopes.join(" or ") };
+        let is_confined = operation["x-restricted-tokens"] == true;
+        let access = if is_confined { access } else { format!("{access}, for all queues") };
         let errors = operation["x-error-codes"].as_array().into_iter().flatten();
         let errors: Vec<String> = errors.map(|code| format!("`{}`", string(code))).collect();
         let facts =

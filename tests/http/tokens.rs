@@ -163,7 +163,8 @@ async fn a_restricted_token_reads_the_demand_of_its_own_queue_only() {
     let token = [("Authorization", &*token)];
     let shown = site.send("GET", "/queues/mail", &token, b"").await.json();
     assert_eq!((&shown["demand"], shown.get("dead_letters_to")), (&json!(2), None));
-    for (method, queue) in [("GET", "secret"), ("GET", "none"), ("PUT", "mail"), ("DELETE", "mail")]
+    for (method, queue) in
+        [("GET", "secret"), ("GET", "none"), ("PUT", "none"), ("DELETE", "secret")]
     {
         let reply = site.send(method, &format!("/queues/{queue}"), &token, b"").await;
         assert_eq!(reply.status, 403, "{method} {queue}");

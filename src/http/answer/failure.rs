@@ -263,7 +263,7 @@ fn refused_by_saved(job: &JobId, reason: SavedRefusal) -> ApiError {
             error(Code::WrongState, text)
         }
         SavedRefusal::ForeignChildren => {
-            let text = "has descendants in queues that your access token isn't for, or in over 64 queues. Cancel it with a token for all queues";
+            let text = "has descendants in queues that your access token isn't for, or in over 64 queues. This call requires a token for all queues";
             error(Code::Forbidden, text)
         }
         SavedRefusal::IsWaiting => {

@@ -11,7 +11,8 @@ use crate::{
         shared::AllowedAdminOrigin,
     },
     node::{
-        self, Consistency, GossipMetrics, MemberState, NotAppliedReason, ProblemCode, Unavailable,
+        self, Consistency, GossipMetrics, MemberState, NotAppliedReason, ProblemCode, Severity,
+        Unavailable,
     },
     queue::{JobState, QueueName, Scope},
     wire::{
@@ -91,7 +92,10 @@ pub(super) async fn status(
 ) -> Result<Reply, Failure> {
     let query = StatusQuery::parse(call.query.as_deref())?;
     let (mut work, rev) = read::totals(&call, Consistency::Stale, read::QUEUES_A_READ).await?;
-    let overview = call.server.overview();
+    let mut overview = call.server.overview();
+    if call.limits().is_some() {
+        confine(&call, &mut overview, work.leader_id.is_some());
+    }
     work.queue_count = Some(work.queues.len());
     if let Some(most) = query.queues {
         work.queues = neediest(work.queues, most, &overview.troubles);
@@ -103,7 +107,7 @@ pub(super) async fn status(
     // assume all.
     let assumed = if raft.leader.is_some() { configured } else { 1 };
     let gossip = call.server.handle.gossip().map(|gossip| gossip.metrics());
-    let body = NodeStatus {
+    let mut body = NodeStatus {
         node_id: raft.me.label,
         role: role(raft.role, raft.leader.is_some()),
         alive_peers: gossip.as_ref().map_or(assumed, GossipMetrics::alive_peers),
@@ -124,10 +128,45 @@ pub(super) async fn status(
         headline: overview.headline,
         summary: overview.summary,
         scopes: scopes.into_iter().map(|scope| scope.as_str().to_owned()).collect(),
+        token_queues: Vec::new(),
         troubles: overview.troubles.into_iter().map(trouble).collect(),
         work,
     };
+
+    if let Some(limits) = call.limits() {
+        body.token_queues = limits.queues.iter().cloned().collect();
+        body.swim = None;
+        body.archive = wire::ArchiveStatus {
+            available: body.archive.available,
+            jobs: 0,
+            bytes: 0,
+            written: 0,
+            dropped: 0,
+            unreadable: 0,
+            detail: String::new(),
+        };
+    }
     Ok(Reply::ok(&body).at(rev).seen(Freshness::Stale))
+}
+
+/// Keeps only the problems that are about one of the caller's queues. The texts of the others may name any queue or token.
+fn confine(call: &Call, overview: &mut node::Overview, has_leader: bool) {
+    use ProblemCode::{DeadLetters, JobsFailing, QueueOverfull, QueueUnattended};
+
+    let is_critical =
+        overview.troubles.iter().any(|problem| problem.severity == Severity::Critical);
+    overview.troubles.retain(|problem| {
+        matches!(problem.code, DeadLetters | JobsFailing | QueueOverfull | QueueUnattended)
+            && call.sees(QueueName::parse(&problem.subject).ok().as_ref())
+    });
+
+    let headline = match overview.troubles.first() {
+        _ if !has_leader => "No leader",
+        _ if is_critical => "Some requests fail; ask the cluster's operator",
+        Some(first) => first.headline.as_str(),
+        None => "All is well",
+    };
+    headline.clone_into(&mut overview.headline);
 }
 
 /// The queues that most need attention: those with a problem, with failed jobs, with a long wait, and paused queues with

@@ -23,14 +23,14 @@ use super::{audit, peers::kind};
 use crate::{
     http::{
         answer::{self, Failure, Response},
-        call::{AdmittedRequest, Call, FromRequest, check_local, scopes::ADMIN},
+        call::{AdmittedRequest, Call, FromRequest, all_queues_needed, check_local, scopes::ADMIN},
         shared::AllowedAdminOrigin,
     },
     node::{
         self, EventId, EventKind, LeaderChange, Listener, MemberChange, MemberState,
         NotAppliedReason, Unavailable,
     },
-    queue::{QueueName, Transition, TransitionKind},
+    queue::{QueueName, QueueRestriction, Transition, TransitionKind},
     wire::{ApiError, Code, Event, EventType, EventsQuery},
 };
 
@@ -59,8 +59,14 @@ impl FromRequest for SubscribeRequest {
 pub(super) async fn events(listening: SubscribeRequest) -> Result<Response, Failure> {
     let SubscribeRequest { headers, is_local, call } = listening;
     let query = EventsQuery::parse(call.query.as_deref())?;
+    for queue in &query.queues {
+        call.filters_within(Some(queue))?;
+    }
     if query.types.contains(&EventType::Audit) {
         call.caller.must_have(ADMIN)?;
+        if call.limits().is_some() {
+            return Err(all_queues_needed().into());
+        }
         if call.caller.reach == AllowedAdminOrigin::Machine {
             is_local?;
         }
@@ -70,7 +76,8 @@ pub(super) async fn events(listening: SubscribeRequest) -> Result<Response, Fail
     let slot = call.server.wait_limits.listeners.take(&call.caller);
     match slot.and_then(|slot| Ok((slot, call.server.handle.listen(after)?))).map_err(refused) {
         Ok((slot, listener)) => {
-            let fed = feed(listener, query, pieces, call.server.limits.event_heartbeat);
+            let heartbeat = call.server.limits.event_heartbeat;
+            let fed = feed(listener, query, call.reach(), pieces, heartbeat);
             tokio::spawn(async move {
                 fed.await;
                 drop(slot);
@@ -127,10 +134,23 @@ fn after(headers: &HeaderMap, query: &EventsQuery) -> Result<Option<EventId>, Ap
 async fn feed(
     mut listener: Listener,
     query: EventsQuery,
+    reach: Option<QueueRestriction>,
     pieces: mpsc::Sender<Bytes>,
     heartbeat: Duration,
 ) {
-    let wanted = |what: &EventKind| query.wants(type_of(what), queue_of(what));
+    let wanted = |what: &EventKind| {
+        query.wants(type_of(what), queue_of(what))
+            && reach.as_ref().is_none_or(|reach| is_within(reach, what))
+    };
+    let render = |event: node::Event| {
+        let mut event = shown(event);
+        // That number includes the events of all queues.
+        if reach.is_some() {
+            event.missed = None;
+        }
+        rendered(&event)
+    };
+
     // Sends an id at the start, so that a client that is cut off before the first event misses no events.
     let mut piece = format!("retry: {RETRY_MS}\nid: {}\n\n", listener.position());
     loop {
@@ -146,12 +166,21 @@ async fn feed(
             () = pieces.closed() => return,
         };
         piece = match next {
-            Ok(Some(events)) => events.into_iter().map(|event| rendered(&shown(event))).collect(),
+            Ok(Some(events)) => events.into_iter().map(&render).collect(),
             Ok(None) => return,
             // The id also moves past events that the client didn't request, so that a reconnect doesn't search them
             // again.
             Err(_) => format!(": nothing new\nid: {}\n\n", listener.position()),
         };
+    }
+}
+
+/// Whether a token for these queues may see an event. Hosts include the workers of all queues.
+fn is_within(reach: &QueueRestriction, what: &EventKind) -> bool {
+    match what {
+        EventKind::Job(transition) => reach.has(&transition.queue),
+        EventKind::LeaderElected(_) | EventKind::Gap(_) => true,
+        EventKind::Host(_) | EventKind::Audit(..) => false,
     }
 }
 

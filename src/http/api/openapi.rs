@@ -73,7 +73,8 @@ pub(super) fn document() -> Value {
                 "type": "http",
                 "scheme": "bearer",
                 "description": "Required if the node has an access file, or the cluster is closed. Each operation names \
-                    the scopes of which it requires one (`x-scopes`). `admin` includes all scopes, and `work` includes `read`.",
+                    the scopes of which it requires one (`x-scopes`). `admin` includes all scopes, and `work` includes `read`. \
+                    A token for some queues also requires `x-restricted-tokens`.",
             } },
             "parameters": request_headers(),
             "headers": response_headers(),
@@ -103,6 +104,7 @@ fn operation(section: &str, route: &Route, schemas: &mut SchemaGenerator) -> Val
         "responses": responses,
         "security": security(scopes),
         "x-scopes": scopes,
+        "x-restricted-tokens": route.allows_restricted_tokens(),
         "x-error-codes": route.errors,
     });
     if let Some(request) = route.request {

@@ -5,7 +5,7 @@ use hyper::StatusCode;
 use crate::{
     http::{
         answer::{Failure, Reply, refused},
-        call::{Call, consistency, foreign_queue},
+        call::{Call, consistency},
         convert::{
             command,
             present::{OperationResult, views},
@@ -14,11 +14,11 @@ use crate::{
     node::{Consistency, Unavailable, ValueAtRevision},
     queue::{
         Action, ClockMs, Command, NAME_DEFAULT, Operation, QueueName, Rejection, RequestId,
-        ShareName,
+        ShareName, Version,
     },
     wire::{
         Code, Done, Freshness, LimitedShare, NamesQuery, OperationRequest, PauseQueueRequest,
-        QueueOperated, QueueResponse, QueuesResponse, ResumeQueueRequest, SetQueueRequest,
+        Queue, QueueOperated, QueueResponse, QueuesResponse, ResumeQueueRequest, SetQueueRequest,
         SetQueueResponse, SharesResponse,
     },
 };
@@ -27,33 +27,38 @@ pub(super) async fn list(call: Call) -> Result<Reply, Failure> {
     let query = NamesQuery::parse(call.query.as_deref(), QueueName::parse)?;
     let (after, limit) = (query.after.as_ref(), query.limit as usize);
     let ages = call.server.handle.ages();
-    let looked = |state: &queue::State| views::queues(state, after, limit, &ages);
+    let reach = call.reach();
+    let looked = |state: &queue::State| views::queues(state, reach.as_ref(), after, limit, &ages);
     let view = call.server.handle.read(consistency(query.freshness), call.hold, looked).await?;
     let (rev, (queues, next)) = (view.rev, view.value);
+    let queues: Vec<Queue> = queues.into_iter().map(|queue| shown(&call, queue)).collect();
     let body = QueuesResponse { count: queues.len(), queues, next, rev };
     Ok(Reply::ok(&body).at(rev).seen(query.freshness))
 }
 
 pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
-    let name = call.named("queue", QueueName::parse)?;
-    if !call.sees(Some(&name)) {
-        return Err(foreign_queue(name.as_str()).into());
-    }
+    let name = call.own_queue()?;
     let freshness = Freshness::parse(call.query.as_deref())?;
     let ages = call.server.handle.ages();
     let record = queue::RecordName::Queue(name.clone());
     let looked =
         |state: &queue::State| (views::queue(state, &name, &ages), state.version_of(&record));
     let view = call.server.handle.read(consistency(freshness), call.hold, looked).await?;
-    let ValueAtRevision { value: (Some(mut queue), version), rev } = view else {
+    let ValueAtRevision { value: (Some(queue), version), rev } = view else {
         return Err(refused(Rejection::QueueNotFound { queue: name }, view.rev));
     };
-    queue.dead_letters_to.take_if(|other| !call.sees(Some(other)));
+    let queue = shown(&call, queue);
     Ok(Reply::ok(&QueueResponse { queue, rev }).at(rev).seen(freshness).with_version(version))
 }
 
+/// A queue as the caller gets it: without the name of another token's queue.
+fn shown(call: &Call, mut queue: Queue) -> Queue {
+    queue.dead_letters_to.take_if(|other| !call.sees(Some(other)));
+    queue
+}
+
 pub(super) async fn shares(call: Call) -> Result<Reply, Failure> {
-    let name = call.named("queue", QueueName::parse)?;
+    let name = call.own_queue()?;
     let NamesQuery { limit, after, freshness } =
         NamesQuery::parse(call.query.as_deref(), ShareName::parse)?;
     let (handle, limit) = (&call.server.handle, limit as usize);
@@ -81,10 +86,13 @@ pub(super) async fn shares(call: Call) -> Result<Reply, Failure> {
 }
 
 pub(super) async fn set(mut call: Call) -> Result<Reply, Failure> {
-    let name = call.named("queue", QueueName::parse)?;
+    let name = call.own_queue()?;
     let mut request = SetQueueRequest::parse(&call.body_alone()?)?;
     let request_id = request.request_id.take();
     let action = command::set_queue(name.clone(), &request);
+    if matches!(action, Action::ConfigureQueueWithPeriod(..)) {
+        call.must_follow(Version::TENTH).await?;
+    }
     let (OperationResult { is_new, duplicate, .. }, _) = call.operate(request_id, action).await?;
     let ages = call.server.handle.ages();
     let looked = |state: &queue::State| views::queue(state, &name, &ages);
@@ -94,7 +102,7 @@ pub(super) async fn set(mut call: Call) -> Result<Reply, Failure> {
     let ValueAtRevision { value: queue, rev } = view.map_err(|_| Unavailable::OutcomeUnknown)?;
     let body = SetQueueResponse {
         status: if is_new { Done::Created } else { Done::Updated },
-        queue: queue.unwrap_or_else(|| views::no_queue(name)),
+        queue: shown(&call, queue.unwrap_or_else(|| views::no_queue(name))),
         duplicate,
         rev,
     };
@@ -104,11 +112,15 @@ pub(super) async fn set(mut call: Call) -> Result<Reply, Failure> {
 }
 
 pub(super) async fn pause(mut call: Call) -> Result<Reply, Failure> {
-    let name = call.named("queue", QueueName::parse)?;
+    let name = call.own_queue()?;
     let request = PauseQueueRequest::parse(&call.body_alone()?)?;
-    let action = match request.share.zip(request.for_ms) {
-        Some((share, ms)) => Action::PauseShare { queue: name.clone(), share, ms },
-        None => Action::PauseQueue { queue: name.clone(), is_paused: true },
+    let action = match (request.share, request.for_ms) {
+        (Some(share), Some(ms)) => Action::PauseShare { queue: name.clone(), share, ms },
+        (None, Some(ms)) => {
+            call.must_follow(Version::TENTH).await?;
+            Action::PauseQueueFor { queue: name.clone(), ms }
+        }
+        (_, None) => Action::PauseQueue { queue: name.clone(), is_paused: true },
     };
     let pause =
         || respond(&call, name.clone(), Done::Paused, request.request_id.clone(), action.clone());
@@ -133,7 +145,7 @@ async fn has_worker(call: &Call, queue: &QueueName) -> bool {
 }
 
 pub(super) async fn resume(mut call: Call) -> Result<Reply, Failure> {
-    let name = call.named("queue", QueueName::parse)?;
+    let name = call.own_queue()?;
     let request = ResumeQueueRequest::parse(&call.body_alone()?)?;
     let action = match request.share {
         Some(share) => Action::PauseShare { queue: name.clone(), share, ms: 0 },
@@ -155,7 +167,7 @@ async fn operate(
     status: Done,
     action: fn(QueueName) -> Action,
 ) -> Result<Reply, Failure> {
-    let name = call.named("queue", QueueName::parse)?;
+    let name = call.own_queue()?;
     let request = OperationRequest::parse(&call.body_alone()?)?;
     respond(&call, name.clone(), status, request.request_id, action(name)).await
 }

@@ -1,7 +1,7 @@
 //! Reads of the queue's state: `GET /work/get/{work_id}`, `/work/status`,
 //! `/work/for-node/{node_id}`.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::json;
@@ -45,15 +45,13 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
         left => found_in_archive(&call, &job, left).await,
     };
     let is_seen = |found: &Job| call.sees(found.queue.as_ref().or(queue.as_ref()));
-    let Some(mut found) = found.filter(is_seen).map(|job| call.shown(job)) else {
+    let own: Vec<Job> = found.into_iter().filter(is_seen).collect();
+    let Some(mut found) = call.show_all(own).await?.pop() else {
         return Err(Failure { rev: Some(rev), ..no_job(&job).into() });
     };
 
     if query.omit_payload {
         found.payload = None;
-    }
-    if call.limits().is_some() && !found.depends_on.is_empty() {
-        hide_foreign_dependencies(&call, &mut found).await?;
     }
     let relatives = if query.related { Some(relatives(&call, &found).await?) } else { None };
     let (dependencies, dependents) = relatives.unzip();
@@ -68,32 +66,6 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     let saved = saved.as_ref().and_then(|saved| super::saved::summary(&found.work_id, saved));
     let body = GetResponse { job: found, dependencies, dependents, saved, children, cursor, rev };
     Ok(Reply::ok(&body).at(rev).seen(query.read.freshness).with_version(version))
-}
-
-/// Removes the ids of jobs that the caller may not see from a job that depends on them. A job may outlast its dependencies, so
-/// those whose queue neither the state nor the archive knows are removed too.
-async fn hide_foreign_dependencies(call: &Call, job: &mut Job) -> Result<(), Failure> {
-    let looked = |state: &State| {
-        let queue_of = |id: &JobId| (id.clone(), state.outline(id).and_then(|other| other.queue));
-        job.depends_on.iter().map(queue_of).collect::<Vec<_>>()
-    };
-    let queues = call.server.handle.read(Consistency::Stale, call.hold, looked).await?.value;
-    let mut foreign = BTreeSet::new();
-    for (id, mut queue) in queues {
-        if queue.is_none() {
-            queue = call.server.handle.archived(&id).await.ok().flatten().map(|other| other.queue);
-        }
-        if !call.sees(queue.as_ref()) {
-            foreign.insert(id);
-        }
-    }
-    job.depends_on.retain(|id| !foreign.contains(id));
-    let cause = job.error.as_ref().and_then(|error| error.strip_prefix("its dependency "));
-    let cause = cause.and_then(|rest| JobId::parse(rest.split_once(' ')?.0).ok());
-    if cause.is_some_and(|id| foreign.contains(&id)) {
-        job.error = Some("a dependency that your token can't see didn't complete".to_owned());
-    }
-    Ok(())
 }
 
 /// The dependencies of a job and the jobs that wait for it, as far as the caller may see them.
@@ -194,7 +166,7 @@ pub(super) async fn status(call: Call) -> Result<Reply, Failure> {
     Ok(Reply::ok(&body).at(rev).seen(freshness))
 }
 
-/// The counts of jobs, with the leader's name.
+/// The counts of the jobs in the caller's queues, with the leader's name.
 pub(super) async fn totals(
     call: &Call,
     consistency: Consistency,
@@ -202,6 +174,7 @@ pub(super) async fn totals(
 ) -> Result<(WorkStatus, Rev), Failure> {
     let ValueAtRevision { value: (totals, wall), rev } =
         count_all(call, consistency, at_a_time).await?;
+    let totals = if call.limits().is_some() { own_totals(call, totals) } else { totals };
     let raft = call.server.handle.status().raft;
     let body = WorkStatus {
         is_leader: raft.leader.as_ref().is_some_and(|leader| leader.id == raft.me.id),
@@ -210,6 +183,18 @@ pub(super) async fn totals(
         ..views::totals(totals, wall, &call.server.handle.ages())
     };
     Ok((body, rev))
+}
+
+/// Adds up the caller's queues. The state counts types only across all queues, so they are left out.
+fn own_totals(call: &Call, all: Totals) -> Totals {
+    let mut own = Totals { queues: all.queues, ..Totals::default() };
+    own.queues.retain(|name, _| call.sees(Some(name)));
+
+    for (state, count) in own.queues.values().flat_map(|queue| &queue.by_status) {
+        *own.by_status.entry(*state).or_default() += count;
+        own.total += count;
+    }
+    own
 }
 
 /// Reads the counts of jobs, and the state's wall clock. Writes wait during a read, so each takes at most `at_a_time` queues and

@@ -24,20 +24,36 @@ use crate::{
         Action, Dependencies, Discarded, JobId, Precondition, RecordName, RecordVersion, Rejection,
         RequestId, RetryJobs, RetrySearch, Rev, State, Version,
     },
-    wire::{Done, Retried, RetryRequest, RetryResponse},
+    wire::{ApiError, Done, Retried, RetryRequest, RetryResponse},
 };
 
 pub(super) async fn retry(mut call: Call) -> Result<Reply, Failure> {
     let request = RetryRequest::parse(&call.body_alone()?)?;
+    if let Retried::Jobs(jobs) = &request.which {
+        call.filters_within(Some(&jobs.queue))?;
+    }
+
     let dependencies =
         if request.ignore_dependencies { Dependencies::Ignore } else { Dependencies::Await };
     let body = if request.dry_run {
-        dry_run_of(&call, &request, dependencies).await?
+        dry_run_of(&call, &request, dependencies).await
     } else {
-        retry_now(&mut call, request, dependencies).await?
+        retry_now(&mut call, request, dependencies).await
     };
+    let body = body.map_err(|failure| without_dependency(&call, failure))?;
     let rev = body.rev;
     Ok(Reply::ok(&body).at(rev))
+}
+
+/// For a token with some queues, removes the id of a lost dependency from a refusal. Nobody may know its queue any more.
+fn without_dependency(call: &Call, failure: Failure) -> Failure {
+    let field = failure.error.details.get("field");
+    if call.limits().is_none() || field.is_none_or(|field| field != "ignore_dependencies") {
+        return failure;
+    }
+
+    let reason = "is required, because a dependency had expired or was a dead letter, and can't be retried any more";
+    Failure { rev: failure.rev, ..ApiError::invalid("ignore_dependencies", reason).into() }
 }
 
 async fn retry_now(
@@ -47,7 +63,7 @@ async fn retry_now(
 ) -> Result<RetryResponse, Failure> {
     if let Retried::Job { work_id } = &request.which {
         call.must_follow(Version::OLDEST_SERVED).await?;
-        let request_id = call.request_id(request.request_id.clone())?;
+        let request_id = call.stored_request_id(&call.request_id(request.request_id.clone())?);
         let checked = check_job(call, work_id, &request, dependencies, Some(&request_id)).await?;
         // The job could run again and complete between the check and the retry.
         if !request.force {
@@ -139,7 +155,7 @@ struct RetriableJobs {
 
 /// Searches in short reads, each of which begins after the last, until it has enough jobs or none is left.
 async fn find(call: &Call, retry: &RetryJobs) -> Result<RetriableJobs, Unavailable> {
-    let (mut search, mut has_skipped_many) = (RetrySearch::default(), false);
+    let (mut search, mut has_skipped_many) = (RetrySearch::within(call.reach()), false);
     loop {
         let consistency =
             if has_skipped_many { Consistency::Stale } else { Consistency::Linearizable };
@@ -178,12 +194,22 @@ async fn check_job(
     dependencies: Dependencies,
     request_id: Option<&RequestId>,
 ) -> Result<ValueAtRevision<Option<RecordVersion>>, Failure> {
+    let reach = call.reach();
+    let action = if request.fresh || request.from.is_some() || !request.only.is_empty() {
+        Action::RetryFrom { job: job.clone(), from: None, dependencies }
+    } else {
+        Action::RetryJob(job.clone())
+    };
+
     let check = |state: &State| {
         if request_id.is_some_and(|id| state.remembers_operation(id)) {
             return Ok(None);
         }
+        if let Some(reach) = &reach {
+            state.check_within(reach, &action)?;
+        }
         if let Some(expected) = call.precondition.filter(|_| state.version() >= Version::TENTH.0) {
-            state.check_precondition(&Action::RetryJob(job.clone()), expected)?;
+            state.check_precondition(&action, expected)?;
         }
 
         let discarded = if !request.only.is_empty() {

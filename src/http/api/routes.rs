@@ -9,9 +9,9 @@ use hyper::{
 };
 
 use super::{
-    admin, audit, bulk, ca, children, claims, closing, cluster, dashboard, dead_letters, events,
-    history, jobs, lease, list, logs, messages, metrics, openapi, peers, proceed, queues, read,
-    retention, retry, saved, schedules, settle, statistics, tokens, voters, why, workers,
+    admin, audit, bulk, ca, children, claims, closing, cluster, dashboard, dead_letters, erase,
+    events, history, jobs, lease, list, logs, messages, metrics, openapi, peers, proceed, queues,
+    read, retention, retry, saved, schedules, settle, statistics, tokens, voters, why, workers,
 };
 use crate::{
     http::{
@@ -29,8 +29,8 @@ use crate::{
         AddRequest, AddResponse, AddVoterRequest, AnnounceRequest, AnnounceResponse, ApiError,
         AuditQuery, AuditResponse, AwsKeyResponse, BackupQuery, BulkRequest, BulkResponse,
         CancelRequest, ChangeRequest, ChangeResponse, ChildrenQuery, ChildrenResponse,
-        ClaimBatchResponse, ClaimRequest, ClaimResponse, CloseRequest, Code, CompleteBatchRequest,
-        CompleteBatchResponse, CompleteRequest, ConfigChange, ConfigResponse,
+        ClaimBatchResponse, ClaimRequest, ClaimResponse, CloseRequest, Code, CompactResponse,
+        CompleteBatchRequest, CompleteBatchResponse, CompleteRequest, ConfigChange, ConfigResponse,
         ConfirmBackupResponse, CountQuery, CountResponse, CreateTokenRequest, CreateTokenResponse,
         DeadLettersResponse, DeleteLogsResponse, DiscardRequest, DiscardResponse, ElectionStatus,
         ErrorsResponse, Event, EventsQuery, FailRequest, ForNodeResponse, GetQuery, GetResponse,
@@ -103,6 +103,7 @@ const BULK_AUDIT: &[&str] = &[
     "where.work_type",
     "where.tags",
     "where.share",
+    "where.archived",
     "where.paused",
     "where.retrying",
     "where.waiting_for",
@@ -131,6 +132,8 @@ const QUEUE_AUDIT: &[&str] = &[
     "default_lease_ms",
     "max_attempts",
     "max_leased",
+    "rate",
+    "rate_period_ms",
     "rate_per_second",
     "private",
     "reserve_after_ms",
@@ -160,7 +163,7 @@ const NAMES_QUERY: &[&str] = &["limit", "after", "consistency"];
 /// All routes, by their section in the documentation.
 pub(super) fn table() -> Vec<(&'static str, Vec<Route>)> {
     vec![
-        ("jobs", jobs().into_iter().chain(retention()).collect()),
+        ("jobs", [jobs(), job_reads(), retention()].into_iter().flatten().collect()),
         ("leases", leases()),
         ("steps", steps()),
         ("logs", output()),
@@ -178,6 +181,7 @@ pub(super) fn table() -> Vec<(&'static str, Vec<Route>)> {
 fn jobs() -> Vec<Route> {
     vec![
         Route::new(Method::POST, "/work/add", ADD, jobs::add)
+            .confined()
             .takes_turns()
             .fails(ADDS)
             .with_summary("Adds a job. The status is 201, or 200 if the job already existed or the add was merged.")
@@ -186,6 +190,7 @@ fn jobs() -> Vec<Route> {
             .returns::<AddResponse>()
             .with_statuses(&[201, 200]),
         Route::new(Method::POST, "/work/add_batch", ADD, jobs::add_batch)
+            .confined()
             .takes_turns()
             .fails(ADDS)
             .with_summary("Adds up to 1000 jobs: all or none, or each independently.")
@@ -193,12 +198,14 @@ fn jobs() -> Vec<Route> {
             .takes_idempotency_key()
             .returns::<AddBatchResponse>(),
         Route::new(Method::POST, "/work/cancel", CHANGE, jobs::cancel)
+            .confined()
             .audits_jobs(&["work_id"])
             .fails(&[Code::NotFound, Code::WrongState])
             .with_summary("Cancels an unfinished job. Its worker's token becomes invalid at once.")
             .takes::<CancelRequest>()
             .returns::<SettleResponse>(),
         Route::new(Method::POST, "/work/retry", CHANGE, retry::retry)
+            .confined()
             .audits_jobs(&["work_id", "force", "queue", "state", "limit", "dry_run"])
             .fails(&[Code::NotFound, Code::WrongState, Code::IdConflict, Code::QueueFull])
             .with_summary("Retries one finished job, or several of a queue.")
@@ -206,27 +213,32 @@ fn jobs() -> Vec<Route> {
             .takes_precondition()
             .takes_idempotency_key()
             .returns::<RetryResponse>(),
-        Route::new(Method::POST, "/work/discard", CHANGE, dead_letters::discard)
-            .audits_jobs(&["work_id", "queue", "limit"])
+        Route::new(Method::POST, "/work/discard", CHANGE, erase::discard)
+            .confined()
+            .audits(&["work_id", "queue", "limit"])
             .fails(&[Code::NotFound, Code::WrongState, Code::IdConflict])
-            .with_summary("Deletes one failed job, or those of a queue, oldest first.")
+            .with_summary("Erases one finished job, or the failed jobs of a queue, oldest first.")
             .takes::<DiscardRequest>()
             .takes_precondition()
             .takes_idempotency_key()
             .returns::<DiscardResponse>(),
         Route::new(Method::GET, "/work/list", READ, list::list)
+            .confined()
             .with_summary("Lists the jobs that meet all conditions, oldest or newest first, page by page.")
-            .query::<PageQuery>(&[FILTER_QUERY, &["limit", "after", "consistency", "order", "brief", "preview", "retrying"]].concat())
+            .query::<PageQuery>(&[FILTER_QUERY, &["limit", "after", "consistency", "order", "brief", "preview", "retrying", "archived"]].concat())
             .returns::<ListResponse>(),
         Route::new(Method::GET, "/work/count", READ, bulk::count)
+            .confined()
             .with_summary("Counts the jobs that meet all conditions.")
-            .query::<CountQuery>(&[FILTER_QUERY, &["limit", "consistency", "by", "retrying"]].concat())
+            .query::<CountQuery>(&[FILTER_QUERY, &["limit", "consistency", "by", "retrying", "archived"]].concat())
             .returns::<CountResponse>(),
         Route::new(Method::GET, "/work/errors", READ, bulk::errors)
+            .confined()
             .with_summary("Groups the errors of failed jobs, the most frequent first.")
             .query::<ListQuery>(&[FILTER_QUERY, &["limit", "consistency"]].concat())
             .returns::<ErrorsResponse>(),
         Route::new(Method::POST, "/work/change", CHANGE, bulk::change)
+            .confined()
             .audits_jobs(&["work_id"])
             .fails(CHANGES)
             .with_summary("Changes a job that no worker holds.")
@@ -235,29 +247,39 @@ fn jobs() -> Vec<Route> {
             .takes_idempotency_key()
             .returns::<ChangeResponse>(),
         Route::new(Method::POST, "/work/bulk", MANAGE, bulk::bulk)
+            .confined()
             .audits(BULK_AUDIT)
             .fails(&[Code::IdConflict, Code::WrongState, Code::DiskFull, Code::MemoryFull])
             .with_summary("Retries, cancels, discards or changes all jobs that meet the conditions.")
             .takes::<BulkRequest>()
             .takes_idempotency_key()
             .returns::<BulkResponse>(),
+    ]
+}
+
+fn job_reads() -> Vec<Route> {
+    vec![
         Route::new(Method::GET, "/work/history", READ, history::history)
+            .confined()
             .with_summary("Lists finished jobs, the latest first.")
             .query::<HistoryQuery>(HISTORY_QUERY)
             .returns::<HistoryResponse>(),
         Route::new(Method::GET, "/work/get/{work_id}", READ, read::get)
+            .confined()
             .fails(&[Code::NotFound, Code::TooManyWaiters])
             .with_summary("Shows a job. Can wait until it ends or changes.")
             .of::<JobId>()
             .query::<GetQuery>(&["wait_ms", "consistency", "related", "after", "omit_payload"])
             .returns::<GetResponse>(),
         Route::new(Method::GET, "/work/why/{work_id}", READ, why::of_job)
+            .confined()
             .fails(&[Code::NotFound])
             .with_summary("Explains why a job isn't running.")
             .of::<JobId>()
             .query::<ReadQuery>(&["consistency"])
             .returns::<WhyResponse>(),
         Route::new(Method::GET, "/work/status", READ, read::status)
+            .confined()
             .with_summary("Counts the jobs by state, type and queue.")
             .query::<ReadQuery>(&["consistency"])
             .returns::<WorkStatus>(),
@@ -301,6 +323,7 @@ fn retention() -> Vec<Route> {
 fn statistics() -> Vec<Route> {
     vec![
         Route::new(Method::GET, "/rates", READ, statistics::rates)
+            .confined()
             .with_summary(
                 "Shows how many jobs were added, completed and failed over time, for up to a day.",
             )
@@ -327,6 +350,7 @@ fn statistics() -> Vec<Route> {
 fn leases() -> Vec<Route> {
     vec![
         Route::new(Method::POST, "/work/claim", CLAIM, claims::claim)
+            .confined()
             .fails(&[Code::StaleSession, Code::IdConflict, Code::TooManyWaiters])
             .with_summary("Gives a worker the next ready job. Supports long polling.")
             .query::<ClaimRequest>(CLAIM_QUERY)
@@ -334,6 +358,7 @@ fn leases() -> Vec<Route> {
             .takes_idempotency_key()
             .returns::<ClaimResponse>(),
         Route::new(Method::POST, "/work/claim_batch", CLAIM, claims::claim_batch)
+            .confined()
             .fails(&[Code::StaleSession, Code::IdConflict, Code::TooManyWaiters])
             .with_summary("Gives a worker up to `max` ready jobs. Supports long polling.")
             .query::<ClaimRequest>(&[CLAIM_QUERY, &["max"]].concat())
@@ -341,11 +366,13 @@ fn leases() -> Vec<Route> {
             .takes_idempotency_key()
             .returns::<ClaimBatchResponse>(),
         Route::new(Method::POST, "/work/start", CLAIM, settle::start)
+            .confined()
             .fails(&[Code::NotFound, Code::StaleToken])
             .with_summary("Marks a claimed job as `running`. The first heartbeat does the same.")
             .takes::<StartRequest>()
             .returns::<SettleResponse>(),
         Route::new(Method::POST, "/work/heartbeat", CLAIM, settle::heartbeat)
+            .confined()
             .fails(&[Code::PayloadTooLarge, Code::TooManyWaiters])
             .with_summary(
                 "Extends a worker's leases, and reports cancelled jobs. Can wait for a change.",
@@ -353,6 +380,7 @@ fn leases() -> Vec<Route> {
             .takes::<HeartbeatRequest>()
             .returns::<HeartbeatResponse>(),
         Route::new(Method::POST, "/work/complete", CLAIM, settle::complete)
+            .confined()
             .fails(&[
                 Code::DiskFull,
                 Code::MemoryFull,
@@ -366,16 +394,19 @@ fn leases() -> Vec<Route> {
             .takes::<CompleteRequest>()
             .returns::<SettleResponse>(),
         Route::new(Method::POST, "/work/complete_batch", CLAIM, settle::complete_batch)
+            .confined()
             .fails(&[Code::PayloadTooLarge, Code::DiskFull, Code::MemoryFull])
             .with_summary("Completes up to 1000 jobs, each independently.")
             .takes::<CompleteBatchRequest>()
             .returns::<CompleteBatchResponse>(),
         Route::new(Method::POST, "/work/fail", CLAIM, settle::fail)
+            .confined()
             .fails(&[Code::NotFound, Code::StaleToken])
             .with_summary("Reports a failed attempt. The job is retried, or fails permanently.")
             .takes::<FailRequest>()
             .returns::<SettleResponse>(),
         Route::new(Method::POST, "/work/release", CLAIM, settle::release)
+            .confined()
             .fails(&[Code::NotFound, Code::StaleToken])
             .with_summary("Returns a job to its queue. The attempt doesn't count.")
             .takes::<ReleaseRequest>()
@@ -386,11 +417,13 @@ fn leases() -> Vec<Route> {
 fn output() -> Vec<Route> {
     vec![
         Route::new(Method::POST, "/work/logs", CLAIM, logs::write)
+            .confined()
             .fails(&[Code::WrongState, Code::PayloadTooLarge])
             .with_summary("Stores pieces of the output of attempts on two servers, outside Raft.")
             .takes::<WriteLogsRequest>()
             .returns::<WriteLogsResponse>(),
         Route::new(Method::GET, "/work/logs/{work_id}", READ, logs::get)
+            .confined()
             .fails(&[Code::NotFound, Code::WrongState])
             .with_summary("Returns up to 1 MiB of a job's output, merged from all servers.")
             .of::<JobId>()
@@ -416,22 +449,26 @@ fn steps() -> Vec<Route> {
     ];
     vec![
         Route::new(Method::GET, "/work/saved/{work_id}", &[Scope::Read, Scope::Claim], saved::get)
+            .confined()
             .fails(&[Code::NotFound, Code::StaleToken, Code::WrongState])
             .with_summary("Returns a job's saved steps, waits and last checkpoint.")
             .of::<JobId>()
             .query::<SavedQuery>(&["token", "name", "workflow", "messages"])
             .returns::<SavedResponse>(),
         Route::new(Method::POST, "/work/proceed", CLAIM, proceed::proceed)
+            .confined()
             .fails(SAVES)
             .with_summary("Checks that a workflow's run is on the job's path, before it starts a step, waits or ends.")
             .takes::<ProceedRequest>()
             .returns::<ProceedResponse>(),
         Route::new(Method::POST, "/work/save", CLAIM, saved::save)
+            .confined()
             .fails(SAVES)
             .with_summary("Saves the result or the error of a step, or a checkpoint.")
             .takes::<SaveRequest>()
             .returns::<SaveResponse>(),
         Route::new(Method::POST, "/work/wait", CLAIM, saved::wait)
+            .confined()
             .fails(SAVES)
             .with_summary(
                 "Returns a message or the timeout, or releases the job until one of them comes.",
@@ -439,6 +476,7 @@ fn steps() -> Vec<Route> {
             .takes::<WaitRequest>()
             .returns::<WaitResponse>(),
         Route::new(Method::POST, "/work/send", CHANGE, messages::send)
+            .confined()
             .audits_jobs(&["work_id", "topic"])
             .fails(&[Code::NotFound, Code::WrongState, Code::QueueFull, Code::PayloadTooLarge, Code::DiskFull, Code::MemoryFull])
             .with_summary("Adds a message to a job's mailbox, and wakes the job if it waits for the topic.")
@@ -446,22 +484,26 @@ fn steps() -> Vec<Route> {
             .takes_idempotency_key()
             .returns::<SendResponse>(),
         Route::new(Method::POST, "/work/wake", CHANGE, messages::wake)
+            .confined()
             .audits_jobs(&["work_id", "name"])
             .fails(&[Code::NotFound, Code::WrongState, Code::DiskFull, Code::MemoryFull])
             .with_summary("Ends a sleep that a job has reached.")
             .takes::<WakeRequest>()
             .returns::<WakeResponse>(),
         Route::new(Method::POST, "/work/restart", CLAIM, saved::restart)
+            .confined()
             .fails(SAVES)
             .with_summary("Replaces a job's steps and waits with a checkpoint, and releases the job.")
             .takes::<RestartRequest>()
             .returns::<SettleResponse>(),
         Route::new(Method::POST, "/work/children", &[Scope::Work, Scope::Add, Scope::Claim], children::add)
+            .confined()
             .fails(&[Code::NotFound, Code::StaleToken, Code::WrongState, Code::IdConflict, Code::PayloadTooLarge, Code::QueueFull, Code::DiskFull, Code::MemoryFull])
             .with_summary("Adds up to 1000 children to a job (scope `claim`) or to a batch (scope `add`).")
             .takes::<AddChildrenRequest>()
             .returns::<AddChildrenResponse>(),
         Route::new(Method::GET, "/work/children/{work_id}", &[Scope::Read, Scope::Claim], children::list)
+            .confined()
             .fails(&[Code::NotFound, Code::StaleToken, Code::WrongState])
             .with_summary("Lists the children of a job or a batch with their outcomes, page by page.")
             .of::<JobId>()
@@ -477,25 +519,33 @@ fn queues() -> Vec<Route> {
     };
     vec![
         Route::new(Method::GET, "/queues", READ, queues::list)
+            .confined()
             .with_summary("Lists the queues by name, with their settings and counts.")
             .query::<NamesQuery<QueueName>>(NAMES_QUERY)
             .returns::<QueuesResponse>(),
         Route::new(Method::GET, "/queues/{name}", READ, queues::get)
+            .confined()
             .fails(&[Code::NotFound])
             .with_summary("Shows a queue.")
             .of::<QueueName>()
             .query::<ReadQuery>(&["consistency"])
             .returns::<QueueResponse>(),
         Route::new(Method::GET, "/queues/{name}/why", READ, why::of_queue)
+            .confined()
             .fails(&[Code::NotFound])
             .with_summary("Explains why the next job of a queue isn't running.")
             .of::<QueueName>()
             .query::<ReadQuery>(&["consistency"])
             .returns::<WhyResponse>(),
-        Route::new(Method::GET, "/queues/{name}/shares", READ, queues::shares).fails(&[Code::NotFound])
-.with_summary("Lists the shares of a queue that are paused or at a limit.").of::<QueueName>()
-.query::<NamesQuery<ShareName>>(&["limit", "after", "consistency"]).returns::<SharesResponse>(),
-Route::new(Method::PUT, "/queues/{name}", MANAGE, queues::set)
+        Route::new(Method::GET, "/queues/{name}/shares", READ, queues::shares)
+            .confined()
+            .fails(&[Code::NotFound])
+            .with_summary("Lists the shares of a queue that are paused or at a limit.")
+            .of::<QueueName>()
+            .query::<NamesQuery<ShareName>>(&["limit", "after", "consistency"])
+            .returns::<SharesResponse>(),
+        Route::new(Method::PUT, "/queues/{name}", MANAGE, queues::set)
+            .confined()
             .audits(QUEUE_AUDIT)
             .fails(&[Code::NotFound, Code::WrongState, Code::IdConflict])
             .with_summary("Changes a queue's settings, or creates the queue.")
@@ -507,12 +557,14 @@ Route::new(Method::PUT, "/queues/{name}", MANAGE, queues::set)
             .with_statuses(&[200, 201]),
         operation(
             Route::new(Method::DELETE, "/queues/{name}", CHANGE, queues::delete)
+                .confined()
                 .audits(&[])
                 .fails(&[Code::NotFound, Code::WrongState, Code::IdConflict]),
             "Deletes a queue without unfinished jobs, and its settings.",
         ),
         operation(
             Route::new(Method::POST, "/queues/{name}/pause", MANAGE, queues::pause)
+                .confined()
                 .audits(&["share", "for_ms"])
                 .fails(&[Code::NotFound, Code::IdConflict]),
             "Pauses a queue or one of its shares: workers get no more of its jobs, and keep those that they hold.",
@@ -520,6 +572,7 @@ Route::new(Method::PUT, "/queues/{name}", MANAGE, queues::set)
         .may_take_wider::<OperationRequest, PauseQueueRequest>(),
         operation(
             Route::new(Method::POST, "/queues/{name}/resume", MANAGE, queues::resume)
+                .confined()
                 .audits(&["share"])
                 .fails(&[Code::NotFound, Code::IdConflict]),
             "Resumes a queue or one of its shares: workers get its jobs again.",
@@ -527,6 +580,7 @@ Route::new(Method::PUT, "/queues/{name}", MANAGE, queues::set)
         .may_take_wider::<OperationRequest, ResumeQueueRequest>(),
         operation(
             Route::new(Method::POST, "/queues/{name}/purge", MANAGE, queues::purge)
+                .confined()
                 .audits(&[])
                 .fails(&[Code::NotFound, Code::IdConflict]),
             "Cancels all unfinished jobs of a queue. Their workers' tokens become invalid at once.",
@@ -541,16 +595,19 @@ fn schedules() -> Vec<Route> {
     };
     vec![
         Route::new(Method::GET, "/schedules", READ, schedules::list)
+            .confined()
             .with_summary("Lists the schedules by name, each with its next times.")
             .query::<SchedulesQuery>(&["limit", "after", "consistency", "times"])
             .returns::<SchedulesResponse>(),
         Route::new(Method::GET, "/schedules/{name}", READ, schedules::get)
+            .confined()
             .fails(&[Code::NotFound])
             .with_summary("Shows a schedule and its next times.")
             .of::<ScheduleName>()
             .query::<GetScheduleQuery>(&["times", "consistency"])
             .returns::<ScheduleResponse>(),
         Route::new(Method::PUT, "/schedules/{name}", SCHEDULE, schedules::set)
+            .confined()
             .audits(SCHEDULE_AUDIT)
             .fails(&[Code::NotFound, Code::WrongState, Code::IdConflict])
             .with_summary("Creates a schedule (201) or replaces it (200). Its queue can't change.")
@@ -562,6 +619,7 @@ fn schedules() -> Vec<Route> {
             .with_statuses(&[200, 201]),
         operation(
             Route::new(Method::DELETE, "/schedules/{name}", MANAGE, schedules::delete)
+                .confined()
                 .audits(&[])
                 .takes_precondition()
                 .fails(&[Code::NotFound, Code::WrongState, Code::IdConflict]),
@@ -569,18 +627,21 @@ fn schedules() -> Vec<Route> {
         ),
         operation(
             Route::new(Method::POST, "/schedules/{name}/pause", MANAGE, schedules::pause)
+                .confined()
                 .audits(&[])
                 .fails(&[Code::NotFound, Code::IdConflict]),
             "Pauses a schedule: it adds no jobs.",
         ),
         operation(
             Route::new(Method::POST, "/schedules/{name}/resume", MANAGE, schedules::resume)
+                .confined()
                 .audits(&[])
                 .fails(&[Code::NotFound, Code::IdConflict]),
             "Resumes a schedule. Times that passed during the pause get no job.",
         ),
         operation(
             Route::new(Method::POST, "/schedules/{name}/run", MANAGE, schedules::run)
+                .confined()
                 .audits(&[])
                 .fails(&[Code::NotFound, Code::IdConflict, Code::QueueFull]),
             "Adds a schedule's job now, in addition to its regular times.",
@@ -595,6 +656,7 @@ fn workers() -> Vec<Route> {
     };
     vec![
         Route::new(Method::POST, "/work/announce", CLAIM, workers::announce)
+            .confined()
             .fails(&[Code::WrongState, Code::DiskFull, Code::MemoryFull])
             .with_summary("Reports a worker's concurrency or its clean stop, for `GET /workers`.")
             .takes::<AnnounceRequest>()
@@ -638,6 +700,7 @@ fn node() -> Vec<Route> {
             .with_summary("Returns the certificates of the cluster's authorities as PEM, for clients without a pinned token.")
             .returns_media(ca::PEM),
         Route::new(Method::GET, "/status", READ, cluster::status)
+            .confined()
             .with_summary("Shows the server, its cluster, the number of jobs, and all current problems.")
             .query::<StatusQuery>(&["queues"])
             .returns::<NodeStatus>(),
@@ -660,10 +723,12 @@ fn node() -> Vec<Route> {
             .with_summary("Returns the gossip keys, for workers that take part in gossip.")
             .returns::<GossipKeysResponse>(),
         Route::new(Method::GET, "/aws-key", ANY, tokens::aws_key)
+            .confined()
             .fails(&[Code::Forbidden])
             .with_summary("Returns the AWS access key of the caller's own token, for programs that use SQS.")
             .returns::<AwsKeyResponse>(),
         Route::new(Method::GET, "/events", READ, events::events)
+            .confined()
             .fails(&[Code::TooManyWaiters])
             .with_summary("Streams events of jobs, servers and workers as server-sent events.")
             .query::<EventsQuery>(EVENTS_QUERY)
@@ -672,6 +737,7 @@ fn node() -> Vec<Route> {
             .with_summary("Returns the server's metrics as OpenMetrics text, which Prometheus reads.")
             .returns_media(metrics::OPEN_METRICS),
         Route::new(Method::GET, "/openapi.json", READ, openapi::openapi)
+            .confined()
             .with_summary("Returns this API as an OpenAPI document.")
             .returns_media("application/json"),
         Route::new(Method::GET, "/", EVERYONE, dashboard::page)
@@ -803,6 +869,11 @@ fn admin() -> Vec<Route> {
             .fails(&[Code::OutcomeUnknown])
             .with_summary("Writes a snapshot of this server's replica now.")
             .returns::<SnapshotResponse>(),
+        Route::new(Method::POST, "/admin/compact", ADMIN, admin::compact)
+            .audits(&[])
+            .fails(&[Code::NotReady, Code::DiskFull, Code::OutcomeUnknown])
+            .with_summary("Rewrites this server's files without the data of discarded jobs.")
+            .returns::<CompactResponse>(),
         Route::new(Method::GET, "/admin/backup", BACKUP, admin::backup)
             .audits(&[])
             .fails(&[Code::RateLimited, Code::WrongState])

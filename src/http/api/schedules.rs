@@ -16,7 +16,7 @@ use crate::{
     node::{Calendar, Consistency, InvalidRecurrence, Unavailable, ValueAtRevision},
     queue::{
         self, Action, JobId, JobOutline, MissedRunPolicy, OverlapPolicy, Recurrence, Rejection,
-        RequestId, ScheduleName, State, Version, WallMs,
+        RequestId, ScheduleName, State, WallMs,
     },
     wire::{
         ApiError, Done, GetScheduleQuery, MissedTimes, OperationRequest, Overlapping, Schedule,
@@ -32,16 +32,18 @@ pub(super) async fn list(call: Call) -> Result<Reply, Failure> {
     let SchedulesQuery { names: query, shown: wanted, .. } =
         SchedulesQuery::parse(call.query.as_deref())?;
     let (after, limit) = (query.after.clone(), query.limit as usize);
-    let looked = move |state: &State| {
-        let is_later =
-            |schedule: &&queue::Schedule| after.as_ref().is_none_or(|after| schedule.name > *after);
+    let looked = |state: &State| {
+        let is_later = |schedule: &&queue::Schedule| {
+            after.as_ref().is_none_or(|after| schedule.name > *after)
+                && call.sees(Some(&schedule.job.queue))
+        };
         let (mut later, mut page, mut bytes) =
             (state.schedules().filter(is_later).peekable(), Vec::new(), 0);
         while let Some(schedule) =
             later.next_if(|it| page.len() < limit && bytes + it.job_bytes() <= PAGE_BYTES_MAX)
         {
             bytes += schedule.job_bytes();
-            page.push(with_last(state, schedule));
+            page.push(with_last(&call, state, schedule));
         }
         (page, later.peek().is_some())
     };
@@ -66,8 +68,8 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     let query = GetScheduleQuery::parse(call.query.as_deref())?;
     let record = queue::RecordName::Schedule(name.clone());
     let looked = |state: &State| {
-        let found = state.schedule(&name)?;
-        Some((with_last(state, found), state.version_of(&record)))
+        let found = own_schedule(&call, state, &name)?;
+        Some((with_last(&call, state, found), state.version_of(&record)))
     };
     let view = call.server.handle.read(consistency(query.freshness), call.hold, looked).await?;
     let ValueAtRevision { value: Some((found, version)), rev } = view else {
@@ -81,11 +83,6 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
 pub(super) async fn set(mut call: Call) -> Result<Reply, Failure> {
     let name = call.named("schedule", ScheduleName::parse)?;
     let mut request = SetScheduleRequest::parse(&call.body_alone()?)?;
-    if call.limits().is_some() {
-        // Before this version, it could replace the schedule of another queue.
-        call.must_follow(Version::TENTH).await?;
-    }
-
     let request_id = request.request_id.take();
     let times = command::times(&request);
     let next = next_of(&times, call.server.handle.wall_ms())?;
@@ -95,7 +92,7 @@ pub(super) async fn set(mut call: Call) -> Result<Reply, Failure> {
     // An unchanged schedule keeps its next time.
     let stays_paused = request.paused != Some(false);
     let looked = |state: &State| {
-        let known = state.schedule(&name).filter(|it| it.times == times);
+        let known = own_schedule(&call, state, &name).filter(|it| it.times == times);
         known.filter(|it| !it.is_paused || stays_paused).and_then(|it| it.next)
     };
     let known = call.server.handle.read(Consistency::Stale, call.hold, looked).await?.value;
@@ -103,8 +100,7 @@ pub(super) async fn set(mut call: Call) -> Result<Reply, Failure> {
     let (done, _) = call.operate(request_id, Action::SetSchedule(Box::new(set))).await?;
     let OperationResult { is_new, duplicate, .. } = done;
     let looked = |state: &State| {
-        let found = state.schedule(&name).filter(|found| call.sees(Some(&found.job.queue)));
-        found.map(|found| with_last(state, found))
+        own_schedule(&call, state, &name).map(|found| with_last(&call, state, found))
     };
     let view = call.server.handle.read(Consistency::Linearizable, call.hold, looked).await;
     // The change is already applied, so if the read fails, the error "certainly not applied" would be wrong.
@@ -127,7 +123,7 @@ pub(super) async fn pause(call: Call) -> Result<Reply, Failure> {
 
 pub(super) async fn resume(mut call: Call) -> Result<Reply, Failure> {
     let (schedule, request_id) = named(&mut call)?;
-    let looked = |state: &State| state.schedule(&schedule).map(|it| it.times.clone());
+    let looked = |state: &State| own_schedule(&call, state, &schedule).map(|it| it.times.clone());
     let view = call.server.handle.read(Consistency::Linearizable, call.hold, looked).await?;
     let Some(times) = view.value else {
         return Err(refused(Rejection::ScheduleNotFound { schedule }, view.rev));
@@ -192,8 +188,18 @@ fn next_of(times: &Recurrence, now_ms: u64) -> Result<Option<WallMs>, ApiError> 
 /// A schedule, and its last job if the state still knows that job.
 type ScheduleWithLastJob = (queue::Schedule, Option<JobOutline>);
 
-fn with_last(state: &State, schedule: &queue::Schedule) -> ScheduleWithLastJob {
-    (schedule.clone(), schedule.last.as_ref().and_then(|last| state.outline(last)))
+fn with_last(call: &Call, state: &State, schedule: &queue::Schedule) -> ScheduleWithLastJob {
+    let last = schedule.last.as_ref().and_then(|last| state.outline(last));
+    (schedule.clone(), last.filter(|job| call.sees(job.queue.as_ref())))
+}
+
+/// The schedule with this name, if its jobs are for one of the caller's queues.
+fn own_schedule<'state>(
+    call: &Call,
+    state: &'state State,
+    name: &ScheduleName,
+) -> Option<&'state queue::Schedule> {
+    state.schedule(name).filter(|schedule| call.sees(Some(&schedule.job.queue)))
 }
 
 /// Describes a schedule, with its next `count` times.

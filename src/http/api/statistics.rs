@@ -14,7 +14,7 @@ use crate::{
         self, Consistency, DurationHistogram, Series, TimeCoverage, UsageDimension,
         ValueAtRevision, Window,
     },
-    queue::WallMs,
+    queue::{QueueName, WallMs},
     wire::{
         ApiError, CountingGap, Freshness, Percentiles, Rates, RatesQuery, RatesResponse, Usage,
         UsageBy, UsageFormat, UsageQuery, UsageResponse, UsageRow, UsageStep, for_people,
@@ -26,6 +26,10 @@ const CSV: &str = "text/csv; charset=utf-8";
 /// `GET /rates`. It needs no leader, because charts matter most while there is none.
 pub(super) async fn rates(call: Call) -> Result<Reply, Failure> {
     let RatesQuery { steps, step_ms, queue } = RatesQuery::parse(call.query.as_deref())?;
+    for name in &queue {
+        call.filters_within(Some(name))?;
+    }
+
     let handle = &call.server.handle;
     let ValueAtRevision { value: all, rev } =
         handle.statistics(Consistency::Stale, call.hold).await?;
@@ -33,14 +37,21 @@ pub(super) async fn rates(call: Call) -> Result<Reply, Failure> {
     let series = all.rates(step_ms).ok_or_else(not_kept)?;
     let now = WallMs(handle.wall_ms());
     let window = window(now, step_ms, steps, series.reach_ms())?;
+
+    let total = if call.limits().is_some() {
+        let is_own = |name: &str| call.sees(QueueName::parse(name).ok().as_ref());
+        rates_of(|period| series.sum_where(is_own, period), window)
+    } else {
+        rates_of(|period| series.sum_of(None, period), window)
+    };
     let queues = queue.into_iter().map(|name| {
-        let rates = rates_of(series, Some(name.as_str()), window);
+        let rates = rates_of(|period| series.sum_of(Some(name.as_str()), period), window);
         (name, rates)
     });
     let body = RatesResponse {
         from_ms: window.from.0,
         step_ms,
-        total: rates_of(series, None, window),
+        total,
         queues: queues.collect(),
         since_ms: all.coverage().rates_since.unwrap_or(now).0,
         gaps: gaps(all.coverage(), window),
@@ -107,13 +118,13 @@ fn gaps(coverage: &TimeCoverage, window: Window) -> Vec<CountingGap> {
     within.map(|(from, to)| CountingGap { from_ms: from.0, to_ms: to.0 }).collect()
 }
 
-fn rates_of(series: &Series<node::JobThroughput>, queue: Option<&str>, window: Window) -> Rates {
-    let steps: Vec<_> = window.each_step().map(|step| series.sum_of(queue, step)).collect();
+fn rates_of(sum: impl Fn(Window) -> node::JobThroughput, window: Window) -> Rates {
+    let steps: Vec<_> = window.each_step().map(&sum).collect();
     let each = |count: fn(&node::JobThroughput) -> u32| steps.iter().map(count).collect();
     let percentiles = |durations: &DurationHistogram| {
         Some(Percentiles { p50: durations.percentile_ms(50)?, p95: durations.percentile_ms(95)? })
     };
-    let all = series.sum_of(queue, window);
+    let all = sum(window);
     Rates {
         added: each(|step| step.added),
         completed: each(|step| step.completed),

@@ -1,14 +1,19 @@
 //! `GET /work/why/{work_id}`, `GET /queues/{name}/why`.
 
+use std::collections::BTreeSet;
+
 use crate::{
     http::{
         answer::{Failure, Reply, refused},
         call::{Call, consistency},
         convert::present::{error_of, why},
     },
-    node::{Consistency, ValueAtRevision},
-    queue::{JobId, JobOrTombstone, JobState, QueueName, Rejection, State, WaitExplanation},
-    wire::{Freshness, WhyResponse},
+    node::{Consistency, PollingWorker, ValueAtRevision},
+    queue::{
+        JobId, JobOrTombstone, JobState, QueueName, Rejection, State, WaitExplanation, WaitReason,
+        WorkerId,
+    },
+    wire::{Freshness, Reason, WhyResponse},
 };
 
 /// What the state says about the job in question.
@@ -23,16 +28,24 @@ enum JobLookup {
 
 pub(super) async fn of_job(call: Call) -> Result<Reply, Failure> {
     let job = call.named("work_id", JobId::parse)?;
-    let looked = |state: &State| match state.job(&job)? {
-        JobOrTombstone::Job(view) => Some(JobLookup::Job(state.why(&job)?, error_of(&view))),
-        JobOrTombstone::Tombstone(left) => Some(JobLookup::Left(left.id, left.state)),
+    let looked = |state: &State| {
+        if !sees_job(&call, state, &job) {
+            return None;
+        }
+        match state.job(&job)? {
+            JobOrTombstone::Job(view) => {
+                let error = error_of(&view).map(|error| call.shown_error(&error).to_owned());
+                Some(JobLookup::Job(state.why(&job)?, error))
+            }
+            JobOrTombstone::Tombstone(left) => Some(JobLookup::Left(left.id, left.state)),
+        }
     };
     respond(&call, looked, || Rejection::JobNotFound { job: job.clone() }, None).await
 }
 
 /// Explains why no worker is processing the next job of a queue.
 pub(super) async fn of_queue(call: Call) -> Result<Reply, Failure> {
-    let queue = call.named("queue", QueueName::parse)?;
+    let queue = call.own_queue()?;
     let looked = |state: &State| {
         let next = || state.next_of(&queue).and_then(|job| state.why(&job));
         state
@@ -53,15 +66,17 @@ async fn respond(
     let (handle, consistency) = (&call.server.handle, consistency(freshness));
     let looked = |state: &State| {
         let found = looked(state);
-        let (attempt, saved) = match &found {
-            Some(JobLookup::Job(waits, _)) => {
-                (state.last_unsuccessful_attempt(&waits.job), state.saved(&waits.job))
-            }
-            _ => (None, None),
+        let (attempt, saved, foreign) = match &found {
+            Some(JobLookup::Job(waits, _)) => (
+                state.last_unsuccessful_attempt(&waits.job),
+                state.saved(&waits.job),
+                foreign_jobs(call, state, waits),
+            ),
+            _ => (None, None, BTreeSet::new()),
         };
-        (found, attempt, saved, state.clock())
+        (found, attempt, saved, foreign, state.clock())
     };
-    let ValueAtRevision { value: (found, mut attempt, saved, clock), rev } =
+    let ValueAtRevision { value: (found, mut attempt, saved, foreign, clock), rev } =
         handle.read(consistency, call.hold, looked).await?;
     let (queue, job, reasons) = match found {
         None => return Err(refused(unknown(), rev)),
@@ -69,14 +84,18 @@ async fn respond(
         Some(JobLookup::Left(job, state)) => {
             (None, Some((job, state)), vec![why::ended(state, None)])
         }
-        Some(JobLookup::Job(waits, error)) => {
-            let pollers = match consistency {
+        Some(JobLookup::Job(mut waits, error)) => {
+            let mut pollers = match consistency {
                 Consistency::Linearizable => handle.pollers().await,
                 Consistency::Stale => handle.pollers_here(),
             };
+            hide_foreign_workers(call, &mut pollers);
+            waits.dead_letter_of.take_if(|source| !call.sees(Some(source)));
+
             let now = why::ClockReadings { clock, wall_ms: handle.wall_ms() };
             let shortage = handle.shortage_for_claims();
             let mut reasons = why::reasons(&waits, error.as_deref(), &pollers, shortage, now);
+            hide_foreign_obstacles(call, &waits, &foreign, &mut reasons);
             if let Some(saved) = saved {
                 if let Some(stop) = &saved.stop {
                     reasons.insert(0, why::saved::stopped(&waits.job, stop));
@@ -93,4 +112,63 @@ async fn respond(
     let (work_id, state) = job.unzip();
     let body = WhyResponse { work_id, queue, state, reasons, rev };
     Ok(Reply::ok(&body).at(rev).seen(freshness))
+}
+
+fn sees_job(call: &Call, state: &State, job: &JobId) -> bool {
+    call.sees(state.outline(job).and_then(|outline| outline.queue).as_ref())
+}
+
+/// Whether the caller may learn a worker's name: it sees all queues, or the worker's token has the same queues.
+fn sees_worker(call: &Call, worker: &WorkerId) -> bool {
+    call.limits().is_none() || call.worker(worker.plain()) == *worker
+}
+
+/// The jobs that a job waits for, and that the caller may not see.
+fn foreign_jobs(call: &Call, state: &State, waits: &WaitExplanation) -> BTreeSet<JobId> {
+    let mut named = BTreeSet::new();
+    for obstacle in &waits.obstacles {
+        match obstacle {
+            WaitReason::Dependencies { open, .. } => {
+                named.extend(open.iter().map(|(job, _)| job.clone()));
+            }
+            WaitReason::Group { job, .. } => _ = named.insert(job.clone()),
+            _ => {}
+        }
+    }
+
+    named.retain(|job| !sees_job(call, state, job));
+    named
+}
+
+/// The workers of other tokens still count, because they may take the caller's jobs.
+fn hide_foreign_workers(call: &Call, pollers: &mut [PollingWorker]) {
+    for poller in pollers.iter_mut().filter(|poller| !sees_worker(call, &poller.worker)) {
+        poller.worker = WorkerId::parse("another-worker").expect("it is a name");
+    }
+}
+
+/// Replaces the texts that name a job or a worker of another token. `reasons` begins with one for each obstacle.
+fn hide_foreign_obstacles(
+    call: &Call,
+    waits: &WaitExplanation,
+    foreign: &BTreeSet<JobId>,
+    reasons: &mut [Reason],
+) {
+    for (obstacle, reason) in waits.obstacles.iter().zip(reasons) {
+        let text = match obstacle {
+            WaitReason::Dependencies { open, .. }
+                if open.iter().any(|(job, _)| foreign.contains(job)) =>
+            {
+                "it waits for its dependencies, including one that your token can't see"
+            }
+            WaitReason::Group { job, .. } if foreign.contains(job) => {
+                "a job of the same group that your token can't see runs first"
+            }
+            WaitReason::Reserved { worker } if !sees_worker(call, worker) => {
+                "a worker is reserved for it, and starts it after its current jobs"
+            }
+            _ => continue,
+        };
+        text.clone_into(&mut reason.text);
+    }
 }

@@ -16,7 +16,7 @@ pub(crate) mod steps;
 pub(crate) use audited::{AuditDetails, AuditPolicy};
 pub(crate) use body::RequestBody;
 pub(crate) use local::{BackupCall, OperatorCall, check_local};
-pub(crate) use queue_scope::{all_queues_needed, allows_restricted_tokens, foreign_queue, no_job};
+pub(crate) use queue_scope::{all_queues_needed, foreign_queue, no_job};
 pub(crate) use request::{
     AdmittedRequest, Call, FromRequest, HOLD_MS_MAX, TurnAfterBody, consistency,
 };

@@ -4,57 +4,20 @@
 
 use std::sync::Arc;
 
-use hyper::Method;
+use data_encoding::HEXLOWER;
+use sha2::{Digest as _, Sha256};
 
-use super::{Route, request::Call};
+use super::request::Call;
 use crate::{
     queue::{
-        Action, Command, JobId, NewJob, Operation, Permission, QueueName, QueueRestriction,
-        WorkerId,
+        Action, BulkAction, Command, JobId, NewJob, Patch, Permission, QueueName, QueuePattern,
+        QueueRestriction, RequestId, Version, WorkerId,
     },
     wire::{ApiError, Code},
 };
 
-/// Whether a token for some queues allows this route at all. All other routes concern jobs of all queues.
-pub(crate) fn allows_restricted_tokens(Route { method, path, .. }: &Route) -> bool {
-    // The SQS API checks the queues of its calls itself.
-    path.starts_with("/sqs/")
-        || (method == Method::GET && *path == "/queues/{name}")
-        || (method == Method::PUT && *path == "/schedules/{name}")
-        || [
-            "/aws-key",
-            "/openapi.json",
-            "/work/add",
-            "/work/add_batch",
-            "/work/announce",
-            "/work/cancel",
-            "/work/children",
-            "/work/children/{work_id}",
-            "/work/claim",
-            "/work/claim_batch",
-            "/work/complete",
-            "/work/complete_batch",
-            "/work/count",
-            "/work/fail",
-            "/work/get/{work_id}",
-            "/work/heartbeat",
-            "/work/logs",
-            "/work/logs/{work_id}",
-            "/work/release",
-            "/work/start",
-            "/work/save",
-            "/work/saved/{work_id}",
-            "/work/restart",
-            "/work/send",
-            "/work/proceed",
-            "/work/wait",
-            "/work/wake",
-        ]
-        .contains(path)
-}
-
-/// Whether a command concerns single jobs, so that the state machine can keep it within a token's queues.
-fn is_about_single_jobs(command: &Command) -> bool {
+/// Whether the state machine can keep a command within a token's queues.
+fn is_restrictable(command: &Command) -> bool {
     match command {
         Command::CancelLate(_)
         | Command::Send(_)
@@ -62,6 +25,8 @@ fn is_about_single_jobs(command: &Command) -> bool {
         | Command::Cancel(_)
         | Command::Heartbeat(_)
         | Command::AddChildren(_)
+        | Command::Operate(_)
+        | Command::OperateIf(..)
         | Command::Announce(_) => true,
         Command::Within(_) => false,
         _ => command.added().is_some() || command.holdings().next().is_some(),
@@ -80,7 +45,7 @@ impl Call {
     }
 
     /// The caller's queues, if it has only some.
-    fn reach(&self) -> Option<QueueRestriction> {
+    pub(crate) fn reach(&self) -> Option<QueueRestriction> {
         self.limits().map(|limits| QueueRestriction(Arc::new(limits.queues.clone())))
     }
 
@@ -89,17 +54,41 @@ impl Call {
         self.reach().map(|reach| reach.worker(&name)).unwrap_or(name)
     }
 
-    /// Limits commands to the caller's queues. Fails if one of them adds a job to another queue.
+    /// The id under which the state remembers an operation of this caller. Tokens with the same queues have the same request
+    /// ids, so a token can be replaced. They can neither take nor probe those of other tokens.
+    pub(crate) fn stored_request_id(&self, given: &RequestId) -> RequestId {
+        let Some(limits) = self.limits() else { return given.clone() };
+        let queues: Vec<&str> = limits.queues.iter().map(QueuePattern::as_str).collect();
+        let hash = Sha256::digest(format!("{} {given}", queues.join(" ")));
+        let digits = HEXLOWER.encode(&hash[..16]);
+        RequestId::parse(&format!("within:{digits}")).expect("it is a name")
+    }
+
+    /// Parses the queue's name in the path. Fails if it isn't one of the caller's queues.
+    pub(crate) fn own_queue(&self) -> Result<QueueName, ApiError> {
+        let queue = self.named("queue", QueueName::parse)?;
+        self.filters_within(Some(&queue))?;
+        Ok(queue)
+    }
+
+    /// Limits an operation of the SQS API, which checks its queues itself, as soon as the log's version allows that.
+    pub(crate) fn within_if_supported(&self, command: Command) -> Command {
+        match self.reach() {
+            Some(reach) if self.server.handle.has_log_version(Version::TENTH) => {
+                reach.limit(command)
+            }
+            _ => command,
+        }
+    }
+
+    /// Limits commands to the caller's queues. Fails if one of them names another queue.
     pub(crate) fn within(&self, commands: Vec<Command>) -> Result<Vec<Command>, ApiError> {
         let Some(restriction) = self.reach() else { return Ok(commands) };
-        if let [command] = &*commands
-            && let Some(Operation { action: Action::SetSchedule(set), .. }) = command.operation()
-        {
-            self.schedules_within(&set.job)?;
-            return Ok(commands);
-        }
-        if !commands.iter().all(is_about_single_jobs) {
+        if !commands.iter().all(is_restrictable) {
             return Err(all_queues_needed());
+        }
+        for operation in commands.iter().filter_map(Command::operation) {
+            self.acts_within(&operation.action)?;
         }
 
         let new_jobs = commands.iter().flat_map(|command| command.new_jobs().jobs);
@@ -115,6 +104,29 @@ impl Call {
         Ok(commands.into_iter().map(|command| restriction.limit(command)).collect())
     }
 
+    /// Fails if an action's body names another queue. The state machine would refuse that too, but not as `forbidden`.
+    fn acts_within(&self, action: &Action) -> Result<(), ApiError> {
+        match action {
+            Action::SetSchedule(set) => self.schedules_within(&set.job),
+            Action::RetryJobs(retry) => self.filters_within(Some(&retry.queue)),
+            Action::DiscardJobs(discard) => self.filters_within(Some(&discard.queue)),
+            Action::ChangeJob(one) => self.filters_within(one.change.queue.as_ref()),
+            Action::OnJobs(bulk) => match &bulk.action {
+                BulkAction::Change(change) => self.filters_within(change.queue.as_ref()),
+                _ => Ok(()),
+            },
+            Action::ConfigureQueue(configure) | Action::ConfigureQueueWithPeriod(configure, _) => {
+                match &configure.retries.dead_letters_to {
+                    Patch::Set(target) if !self.sees(Some(target)) => {
+                        Err(foreign_queue_in("dead_letters_to", target.as_str()))
+                    }
+                    _ => Ok(()),
+                }
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Fails if a schedule of this job could affect other queues. The state machine doesn't let it replace one of another queue.
     fn schedules_within(&self, job: &NewJob) -> Result<(), ApiError> {
         if !self.sees(Some(&job.queue)) {
@@ -127,12 +139,12 @@ impl Call {
         Ok(())
     }
 
-    /// Fails if a filter for this queue, or with `None` for all queues, could match jobs that the caller may not see.
+    /// Fails if a request names a queue that the caller may not see. A filter without a queue needs [`Call::reach`].
     pub(crate) fn filters_within(&self, queue: Option<&QueueName>) -> Result<(), ApiError> {
-        if self.sees(queue) {
-            return Ok(());
+        match queue {
+            Some(queue) if !self.sees(Some(queue)) => Err(foreign_queue(queue.as_str())),
+            _ => Ok(()),
         }
-        Err(queue.map_or_else(all_queues_needed, |queue| foreign_queue(queue.as_str())))
     }
 
     /// Fails if a claim could bring jobs of queues that the caller's token isn't for.
@@ -151,8 +163,12 @@ impl Call {
 }
 
 pub(crate) fn foreign_queue(name: &str) -> ApiError {
-    let error = format!("queue: `{name}` isn't a queue of your access token.");
-    ApiError::new(Code::Forbidden, error).with("field", "queue")
+    foreign_queue_in("queue", name)
+}
+
+fn foreign_queue_in(field: &str, name: &str) -> ApiError {
+    let error = format!("{field}: `{name}` isn't a queue of your access token.");
+    ApiError::new(Code::Forbidden, error).with("field", field)
 }
 
 pub(crate) fn no_job(id: &JobId) -> ApiError {

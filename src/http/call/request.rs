@@ -224,7 +224,8 @@ impl Call {
         named: Option<RequestId>,
         action: Action,
     ) -> Result<(OperationResult, Rev), Failure> {
-        let operation = Operation { request_id: self.request_id(named)?, action };
+        let request_id = self.stored_request_id(&self.request_id(named)?);
+        let operation = Operation { request_id, action };
         let command = match self.precondition {
             Some(expected) if operation.action.record().is_some() => {
                 self.must_follow(Version::TENTH).await?;
@@ -285,7 +286,12 @@ impl Call {
             return Err(precondition::unsupported().into());
         }
         self.must_follow(Version::OLDEST_SERVED).await?;
+
         let commands = self.within(commands)?;
+        if self.limits().is_some() && commands.iter().any(|command| command.operation().is_some()) {
+            self.must_follow(Version::TENTH).await?;
+        }
+
         let handle = &self.server.handle;
         handle.submit(commands, self.hold).await.map_err(|error| refusal(handle, error))
     }

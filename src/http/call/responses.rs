@@ -1,8 +1,15 @@
 //! The parts of a response about jobs that depend on the call: hints, and what the caller may see.
 
-use super::request::Call;
+use std::{collections::BTreeSet, time::Duration};
+
+use tokio::{
+    task::yield_now,
+    time::{Instant, timeout_at},
+};
+
+use super::{request::Call, steps::DEPENDENCIES_A_STEP};
 use crate::{
-    http::convert::JobHint,
+    http::{answer::Failure, convert::JobHint},
     node::Consistency,
     queue::{JobId, JobOrTombstone, JobView, Rev, State},
     wire::{AddedItem, Job},
@@ -10,6 +17,10 @@ use crate::{
 
 /// The most jobs of a response that have a hint, because a thousand lines of a file may have the same mistake.
 const HINTED_MAX: usize = 10;
+/// How long one response may search the archive for the queues of dependencies. It hides those that are left.
+const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Replaces an error that names a dependency in another queue.
+const HIDDEN_DEPENDENCY: &str = "a dependency that your token can't see didn't complete";
 
 impl Call {
     /// Gives hints to the jobs that were added up to this revision.
@@ -46,8 +57,7 @@ impl Call {
         awaited: &mut Option<Rev>,
         find: impl Fn(&State) -> Option<T> + Sync,
     ) -> Option<T> {
-        let read =
-            |consistency| self.server.handle.read(consistency, std::time::Duration::ZERO, &find);
+        let read = |consistency| self.server.handle.read(consistency, Duration::ZERO, &find);
         let mut found = read(Consistency::Stale).await.ok()?;
         if found.value.is_none() && awaited.take().is_some_and(|rev| found.rev < rev) {
             found = read(Consistency::Linearizable).await.ok()?;
@@ -64,4 +74,70 @@ impl Call {
         }
         job
     }
+
+    /// Like [`Call::shown`], and also removes the dependencies in other queues, and the errors that name them.
+    pub(crate) async fn show_all(&self, jobs: Vec<Job>) -> Result<Vec<Job>, Failure> {
+        if self.limits().is_none() {
+            return Ok(jobs);
+        }
+
+        let dependencies: BTreeSet<JobId> =
+            jobs.iter().flat_map(|job| &job.depends_on).cloned().collect();
+        let foreign = self.foreign_among(dependencies.into_iter().collect()).await?;
+
+        let mut shown = Vec::with_capacity(jobs.len());
+        for mut job in jobs {
+            job.depends_on.retain(|id| !foreign.contains(id));
+            if job.error.as_deref().and_then(dependency_in).is_some_and(|id| foreign.contains(&id))
+            {
+                job.error = Some(HIDDEN_DEPENDENCY.to_owned());
+                job.error_group = None;
+            }
+            shown.push(self.shown(job));
+        }
+        Ok(shown)
+    }
+
+    /// An error as this caller gets it, if the queue of the dependency that it may name is unknown.
+    pub(crate) fn shown_error<'text>(&self, error: &'text str) -> &'text str {
+        if self.limits().is_some() && error.starts_with("its dependency ") {
+            return "a dependency didn't complete";
+        }
+        error
+    }
+
+    /// The jobs that the caller may not see. A job may outlast its dependencies, so that includes those whose queue neither the
+    /// state nor the archive knows.
+    async fn foreign_among(&self, ids: Vec<JobId>) -> Result<BTreeSet<JobId>, Failure> {
+        let handle = &self.server.handle;
+        let deadline = Instant::now() + ARCHIVE_TIMEOUT;
+        let mut foreign = BTreeSet::new();
+
+        // Writes wait during a read, and a thousand jobs may have a million dependencies.
+        for step in ids.chunks(DEPENDENCIES_A_STEP) {
+            let looked =
+                |state: &State| step.iter().map(|id| state.outline(id)?.queue).collect::<Vec<_>>();
+            let queues = handle.read(Consistency::Stale, self.hold, looked).await?.value;
+
+            for (id, mut queue) in step.iter().zip(queues) {
+                if queue.is_none()
+                    && Instant::now() < deadline
+                    && let Ok(Ok(Some(archived))) = timeout_at(deadline, handle.archived(id)).await
+                {
+                    queue = Some(archived.queue);
+                }
+                if !self.sees(queue.as_ref()) {
+                    foreign.insert(id.clone());
+                }
+            }
+            yield_now().await;
+        }
+        Ok(foreign)
+    }
+}
+
+/// The dependency with which a job has failed, if this is the job's error.
+fn dependency_in(error: &str) -> Option<JobId> {
+    let (id, _) = error.strip_prefix("its dependency ")?.split_once(' ')?;
+    JobId::parse(id).ok()
 }

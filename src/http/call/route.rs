@@ -26,6 +26,8 @@ pub(crate) struct Route {
     pub(crate) path: &'static str,
     /// The scopes of which a token needs one. Empty: everyone may call, without a token.
     pub(crate) scopes: &'static [Scope],
+    /// Whether the handler keeps a token for some queues within them. Otherwise such a token is refused.
+    pub(crate) is_confined: bool,
     /// A sentence that describes the route.
     pub(crate) summary: &'static str,
     /// The type of the parameter in the path's braces.
@@ -111,6 +113,7 @@ impl Route {
             method,
             path,
             scopes,
+            is_confined: false,
             summary: "",
             path_parameter: None,
             query: None,
@@ -130,6 +133,16 @@ impl Route {
     /// The route's method, as `OpenAPI` writes it.
     pub(crate) fn verb(&self) -> String {
         self.method.as_str().to_ascii_lowercase()
+    }
+
+    /// Admits tokens for some queues. The handler must neither show nor change anything of other queues (S26).
+    pub(crate) fn confined(self) -> Self {
+        Self { is_confined: true, ..self }
+    }
+
+    /// Whether a token for some queues may call this route, if it has the scope.
+    pub(crate) fn allows_restricted_tokens(&self) -> bool {
+        self.is_confined || self.scopes.is_empty()
     }
 
     /// Sets the sentence that describes the route.

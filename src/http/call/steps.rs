@@ -77,7 +77,8 @@ impl<'call> MultiEntryCall<'call> {
         asked: &str,
     ) -> Result<Self, ApiError> {
         let request_id = call.request_id(named)?;
-        let hash = Sha256::new_with_prefix(format!("{request_id} ")).chain_update(asked).finalize();
+        let stored_id = call.stored_request_id(&request_id);
+        let hash = Sha256::new_with_prefix(format!("{stored_id} ")).chain_update(asked).finalize();
         let digits = HEXLOWER.encode(&hash[..16]);
         let prefix = RequestId::parse(&format!("step:{digits}:")).expect("it is a name");
         Ok(Self { call, request_id, prefix, done: Vec::new() })
@@ -112,7 +113,8 @@ impl<'call> MultiEntryCall<'call> {
         &mut self,
         plan: StepPlan,
     ) -> Result<Option<(OperationResult, Rev)>, Failure> {
-        let looked = |state: &State| (self.remembered(state), state.remembers(&self.request_id));
+        let stored_id = self.call.stored_request_id(&self.request_id);
+        let looked = |state: &State| (self.remembered(state), state.remembers(&stored_id));
         let view = self.call.server.handle.read(Consistency::Stale, self.call.hold, looked).await?;
         let (done, is_finished) = view.value;
         let is_outdated = done.len() > self.done.len();

@@ -12,7 +12,7 @@ use hyper::{HeaderMap, header::AUTHORIZATION};
 use crate::{
     http::{
         answer::Failure,
-        call::{Route, all_queues_needed, allows_restricted_tokens},
+        call::{Route, all_queues_needed},
         connection::{ConnectionAddresses, PROXY_NEEDS_TLS, is_passed_on},
         shared::{AllowedAdminOrigin, Caller, ServerState, hash},
     },
@@ -91,7 +91,7 @@ async fn with_token(
     let caller = Caller::with_token(peer, token);
     caller.must_have(route.scopes)?;
     let sees_all = caller.permission().is_none_or(Permission::has_all_queues);
-    if !sees_all && !allows_restricted_tokens(route) {
+    if !sees_all && !route.allows_restricted_tokens() {
         return Err(all_queues_needed().into());
     }
     Ok(caller)

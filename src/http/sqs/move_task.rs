@@ -145,6 +145,7 @@ async fn move_jobs(
     };
     let command =
         Command::Operate(Operation { request_id, action: Action::OnJobs(Box::new(bulk)) });
+    let command = sqs.call.within_if_supported(command);
     let handle = &sqs.call.server.handle;
     let mut outcomes =
         handle.submit(vec![command], sqs.hold()).await.map_err(|it| refusal(handle, it))?;

@@ -226,7 +226,10 @@ async fn operate(
     let identity = sqs.identity();
     let commands = actions.into_iter().enumerate().map(|(index, action)| {
         let request_id = request_id(&[&identity, name.as_str(), step, &index.to_string()]);
-        Command::Operate(Operation { request_id, action })
+        // These two could cancel the descendants of a job in other queues.
+        let ends_jobs = matches!(action, Action::PurgeQueue(_) | Action::DeleteQueue(_));
+        let command = Command::Operate(Operation { request_id, action });
+        if ends_jobs { sqs.call.within_if_supported(command) } else { command }
     });
     let handle = &sqs.call.server.handle;
     for outcome in handle

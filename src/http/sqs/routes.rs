@@ -53,7 +53,7 @@ macro_rules! action {
             };
             Ok(response.await.map_or_else(refusal, respond))
         }
-        Route::new(Method::POST, concat!("/sqs/", $name), $scopes, handle)
+        Route::new(Method::POST, concat!("/sqs/", $name), $scopes, handle).confined()
     }};
 }
 
@@ -84,7 +84,7 @@ impl SqsRouter {
         ];
         Self {
             actions,
-            unsupported: Route::new(Method::POST, "/sqs/unsupported", ANY, unsupported),
+            unsupported: Route::new(Method::POST, "/sqs/unsupported", ANY, unsupported).confined(),
             xml: Route::new(Method::POST, "/sqs/xml", EVERYONE, xml),
         }
     }

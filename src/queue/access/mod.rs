@@ -3,5 +3,6 @@
 pub(crate) mod audit;
 pub(crate) mod gossip_keys;
 pub(crate) mod permission;
+mod restricted_operations;
 pub(crate) mod restriction;
 pub(crate) mod tokens;

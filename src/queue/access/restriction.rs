@@ -9,24 +9,25 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::{
     Add, AddChildren, AddToExistingQueue, AddUnique, AddWithConditions, Announcement, AttemptMark,
     Cancel, CancelByToken, Change, Command, CommandReply, Complete, CompleteUnique,
-    CompleteWithConditions, Fail, Heartbeat, JobId, LeaseRef, NewJob, PauseShare, Proceed,
-    QueueName, QueuePattern, Rejection, Release, ReleaseWithDetails, Restart, Save, SendMessage,
-    SetLease, Signal, State, Wait, WorkerId, WorkflowWait, model::chain,
-    state::FoundJobOrTombstone,
+    CompleteWithConditions, Fail, Heartbeat, JobId, LeaseRef, NewJob, Operation, PauseShare,
+    Precondition, Proceed, QueueName, QueuePattern, Rejection, Release, ReleaseWithDetails,
+    Restart, Save, SendMessage, SetLease, Signal, State, Wait, WorkerId, WorkflowWait,
+    model::chain, state::FoundJobOrTombstone,
 };
 
 /// The queues that a token is limited to.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct QueueRestriction(pub Arc<BTreeSet<QueuePattern>>);
 
-/// A command about single jobs, and the queues whose jobs exist for it. The jobs that it adds are *local*: their group and
-/// their tag `schedule` count only in their own queue.
+/// A command, and the queues whose jobs exist for it. The jobs that it adds are *local*, unless they are a schedule's: their
+/// group and their tag `schedule` count only in their own queue.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RestrictedCommand {
     /// The queues.
     pub reach: QueueRestriction,
-    /// An add, a cancel, a signal, a message, an announcement, or a call of a job's holder. Other commands can't be decoded.
-    #[serde(deserialize_with = "about_single_jobs")]
+    /// An add, a cancel, a signal, a message, an announcement, a call of a job's holder, or since log version 10 an
+    /// operation. Other commands can't be decoded.
+    #[serde(deserialize_with = "restrictable_command")]
     pub command: Command,
 }
 
@@ -41,7 +42,7 @@ impl QueueRestriction {
         name.apart(chain::hash_of(self))
     }
 
-    /// Limits a command about single jobs to these queues.
+    /// Limits a command to these queues.
     pub fn limit(&self, command: Command) -> Command {
         Command::Within(Box::new(RestrictedCommand { reach: self.clone(), command }))
     }
@@ -118,7 +119,7 @@ impl State {
 }
 
 /// Reads a command that [`RestrictedCommand`] may contain. With any command, nested limits could overflow the stack.
-fn about_single_jobs<'de, D: Deserializer<'de>>(source: D) -> Result<Command, D::Error> {
+fn restrictable_command<'de, D: Deserializer<'de>>(source: D) -> Result<Command, D::Error> {
     #[derive(Deserialize)]
     enum ForbiddenCommand {}
 
@@ -133,7 +134,7 @@ fn about_single_jobs<'de, D: Deserializer<'de>>(source: D) -> Result<Command, D:
         Fail(Fail),
         Release(Release),
         Cancel(Cancel),
-        Operate(ForbiddenCommand),
+        Operate(Operation),
         WorkerDown(ForbiddenCommand),
         Switch(ForbiddenCommand),
         TakeOver(ForbiddenCommand),
@@ -163,6 +164,8 @@ fn about_single_jobs<'de, D: Deserializer<'de>>(source: D) -> Result<Command, D:
         AddChildren(Box<AddChildren>),
         EvictRows(ForbiddenCommand),
         Proceed(Box<Proceed>),
+        OperateIf(Box<Operation>, Precondition),
+        PauseQueue(PauseShare),
     }
 
     Ok(match RestrictedCommandDef::deserialize(source)? {
@@ -173,6 +176,7 @@ fn about_single_jobs<'de, D: Deserializer<'de>>(source: D) -> Result<Command, D:
         RestrictedCommandDef::Fail(it) => Command::Fail(it),
         RestrictedCommandDef::Release(it) => Command::Release(it),
         RestrictedCommandDef::Cancel(it) => Command::Cancel(it),
+        RestrictedCommandDef::Operate(operation) => Command::Operate(operation),
         RestrictedCommandDef::AddWith(it) => Command::AddWith(it),
         RestrictedCommandDef::CompleteWith(it) => Command::CompleteWith(it),
         RestrictedCommandDef::AddUnique(it) => Command::AddUnique(it),
@@ -195,5 +199,9 @@ fn about_single_jobs<'de, D: Deserializer<'de>>(source: D) -> Result<Command, D:
         RestrictedCommandDef::Announce(it) => Command::Announce(it),
         RestrictedCommandDef::AddChildren(it) => Command::AddChildren(it),
         RestrictedCommandDef::Proceed(it) => Command::Proceed(it),
+        RestrictedCommandDef::OperateIf(operation, expected) => {
+            Command::OperateIf(operation, expected)
+        }
+        RestrictedCommandDef::PauseQueue(it) => Command::PauseQueue(it),
     })
 }

@@ -1,6 +1,6 @@
 //! Finds the jobs that a retry of a queue puts back.
 
-use crate::{JobId, JobNumber, RETRY_MAX, RetryJobs, State};
+use crate::{BulkAction, JobId, JobNumber, QueueRestriction, RETRY_MAX, RetryJobs, State};
 
 /// A step of a search ends when the jobs that it has skipped have this many dependencies in all.
 const SKIPPED_DEPENDENCIES_MAX: usize = 10_000;
@@ -17,6 +17,15 @@ pub struct RetrySearch {
     pub next: Option<JobNumber>,
     /// The payload bytes of `jobs`.
     bytes: u64,
+    /// The caller's queues, if it has only some.
+    reach: Option<QueueRestriction>,
+}
+
+impl RetrySearch {
+    /// A search for a caller that may be limited to some queues.
+    pub fn within(reach: Option<QueueRestriction>) -> Self {
+        Self { reach, ..Self::default() }
+    }
 }
 
 impl State {
@@ -41,6 +50,7 @@ impl State {
                 || job.has_unsaved_outcomes()
                 || self.family_refusal(job).is_some()
                 || self.is_unsafe_in_bulk(job)
+                || !self.is_within(search.reach.as_ref(), number, &BulkAction::Retry)
                 || room.check_size(0, job.size()).is_err()
             {
                 skipped_dependencies += job.depends_on().len().max(1);
@@ -60,12 +70,17 @@ impl State {
 
     /// The dry run of [`crate::Action::RetryJobs`]: the finished jobs that it would put back now.
     pub fn retriable(&self, retry: &RetryJobs) -> Vec<JobId> {
-        self.chosen(retry).into_iter().map(|number| self.job_numbered(number).id.clone()).collect()
+        let numbers = self.chosen(retry, None);
+        numbers.into_iter().map(|number| self.job_numbered(number).id.clone()).collect()
     }
 
     /// The numbers of the same jobs.
-    pub(crate) fn chosen(&self, retry: &RetryJobs) -> Vec<JobNumber> {
-        let mut search = RetrySearch::default();
+    pub(crate) fn chosen(
+        &self,
+        retry: &RetryJobs,
+        reach: Option<&QueueRestriction>,
+    ) -> Vec<JobNumber> {
+        let mut search = RetrySearch::within(reach.cloned());
         self.search_retriable(retry, &mut search);
         search.jobs
     }

@@ -15,7 +15,7 @@ use crate::{
 };
 
 impl Job {
-    pub(super) fn refusal(&self, reason: SavedRefusal) -> Rejection {
+    pub(crate) fn refusal(&self, reason: SavedRefusal) -> Rejection {
         Rejection::Saved { job: self.id.clone(), state: self.state(), reason }
     }
 

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     Action, CallEffect, Change, ClockMs, CommandReply, ConfigureQueue, Dependencies, Operation,
-    Precondition, Rejection, RequestId, SetSchedule, State, Version, model::chain,
-    read::weight::EstimateFootprint,
+    Precondition, QueueRestriction, Rejection, RequestId, SetSchedule, State, Version,
+    model::chain, read::weight::EstimateFootprint,
 };
 
 /// An operation that was executed.
@@ -92,11 +92,17 @@ impl State {
             };
         }
 
+        if let Some(reach) = &self.reach {
+            self.check_within(reach, &operation.action)?;
+        }
         if let Some(expected) = precondition {
             self.check_precondition(&operation.action, expected)?;
         }
         self.check_memory(&operation.action)?;
-        let reply = self.act(&operation.action, changes)?;
+
+        // From here on, the rules must see the jobs of all queues, such as a retried job's dependencies.
+        let reach = self.reach.take();
+        let reply = self.act(&operation.action, reach.as_ref(), changes)?;
         let remembered = OperationRecord {
             request_id: operation.request_id.clone(),
             action,
@@ -111,6 +117,7 @@ impl State {
     fn identity_of(&self, action: &Action) -> u64 {
         match action {
             Action::OnJobs(on) => chain::hash_of(&on.asked),
+            Action::EraseArchived(erase) => chain::hash_of(&erase.asked),
             Action::SetSchedule(set) if self.version >= Version::FIFTH => {
                 let set = SetSchedule { next: None, ..SetSchedule::clone(set) };
                 chain::hash_of(&Action::SetSchedule(Box::new(set)))
@@ -136,6 +143,7 @@ impl State {
     fn act(
         &mut self,
         action: &Action,
+        reach: Option<&QueueRestriction>,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         match action {
@@ -150,27 +158,30 @@ impl State {
                 self.retry_only(job, names, *dependencies, changes)
             }
             Action::MoveBack { job, by } => self.move_back(job, by.as_ref(), changes),
-            Action::RetryJobs(retry) => self.retry_jobs(retry, changes),
-            Action::SetQueue(set) => self.set_queue(&set.clone().into(), changes),
+            Action::RetryJobs(retry) => self.retry_jobs(retry, reach, changes),
+            Action::SetQueue(set) => self.set_queue(&set.clone().into(), None, changes),
             Action::PauseQueue { queue, is_paused } => self.pause_queue(queue, *is_paused, changes),
             Action::CreateProvisionalQueue(queue) => Ok(self.create_provisional_queue(queue)),
             Action::PurgeQueue(queue) => self.purge_queue(queue, changes),
             Action::DeleteQueue(queue) => self.delete_queue(queue),
             Action::DrainWorker { worker, is_draining } => self.drain_worker(worker, *is_draining),
-            Action::DiscardJob(job) => self.discard_job(job),
-            Action::DiscardJobs(discard) => self.discard_jobs(discard),
+            Action::DiscardJob(job) => self.discard_job(job, changes),
+            Action::DiscardJobs(discard) => self.discard_jobs(discard, reach),
             Action::BoundDeadLetters(bound) => self.bound_dead_letters(bound),
             Action::SetRetention(set) => self.set_retention(*set),
             Action::PlaceQueue { set, placement } => {
                 let configure = ConfigureQueue { placement: *placement, ..set.clone().into() };
-                self.set_queue(&configure, changes)
+                self.set_queue(&configure, None, changes)
             }
-            Action::ConfigureQueue(it) => self.set_queue(it, changes),
+            Action::ConfigureQueue(it) => self.set_queue(it, None, changes),
+            Action::ConfigureQueueWithPeriod(it, ms) => self.set_queue(it, Some(*ms), changes),
+            Action::PauseQueueFor { queue, ms } => self.pause_queue_for(queue, *ms),
+            Action::EraseArchived(erase) => self.erase_archived(erase, reach),
             Action::PauseShare { queue, share, ms } => {
                 self.pause_share(&(queue.clone(), share.clone()), *ms, changes)
             }
             Action::ChangeJob(it) => self.change_job(&it.job, &it.change, it.by.as_ref(), changes),
-            Action::OnJobs(on) => self.on_jobs(on, changes),
+            Action::OnJobs(on) => self.on_jobs(on, reach, changes),
             Action::SetSchedule(set) => self.set_schedule(set),
             Action::PauseSchedule { schedule, is_paused, next } => {
                 self.pause_schedule(schedule, *is_paused, *next)
@@ -189,17 +200,22 @@ impl State {
 
     /// Checks that the state can remember an operation with this action, however many jobs it puts back.
     fn check_memory(&self, action: &Action) -> Result<(), Rejection> {
-        let kept_free = match action {
+        let retried = match action {
             Action::RetryJob(_)
             | Action::RetryFrom { .. }
             | Action::RetryOnly { .. }
             | Action::RetryIgnoringDependencies(_) => 1,
             Action::RetryJobs(retry) => u64::from(retry.limit),
-            // Tokens that only add jobs may create queues and schedules. They must leave capacity for their own revocation.
-            Action::ConfigureQueue(_) => self.limits.memory_max / 10,
-            Action::SetSchedule(_) if self.version >= Version::TENTH => self.limits.memory_max / 10,
             _ => 0,
         };
+
+        // Tokens for some queues must leave capacity for their own revocation. So must those that only add jobs, which may
+        // create queues and schedules.
+        let leaves_reserve = self.reach.is_some()
+            || matches!(action, Action::ConfigureQueue(_))
+            || matches!(action, Action::SetSchedule(_)) && self.version >= Version::TENTH;
+        let kept_free = retried + if leaves_reserve { self.limits.memory_max / 10 } else { 0 };
+
         let memories = &self.indexes.memories;
         if memories.weight() + 1 + kept_free <= self.limits.memory_max {
             return Ok(());

@@ -124,6 +124,17 @@ impl<R: Row> Series<R> {
         sum
     }
 
+    /// The counts of the matching names in a window.
+    pub fn sum_where(&self, matches: impl Fn(&str) -> bool, window: Window) -> R {
+        let mut sum = R::default();
+        for (name, row) in self.within(window).flat_map(|bucket| &bucket.rows) {
+            if matches(name) {
+                sum.add(row);
+            }
+        }
+        sum
+    }
+
     /// All buckets of a window as one.
     pub fn sum(&self, window: Window) -> TimeBucket<R> {
         let mut sum = TimeBucket::<R>::default();

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, iter::successors};
 
 use crate::{
-    Job, JobNumber, QueueName, Rejection, SavedRefusal, SetId, State,
+    Job, JobNumber, QueueName, QueueRestriction, Rejection, SavedRefusal, SetId, State,
     model::{
         children::{ChildSet, SET_QUEUES_MAX},
         saved::push,
@@ -71,15 +71,29 @@ impl State {
 
     /// Checks that cancelling a job can't reach a job that doesn't exist for the current command.
     pub(crate) fn check_cascade(&self, job: &Job) -> Result<(), Rejection> {
-        let Some((reach, family)) = self.reach.as_ref().zip(self.families.get(&job.number)) else {
-            return Ok(());
-        };
-        let is_foreign = |set: &ChildSet| {
-            set.queues.len() > SET_QUEUES_MAX || !set.queues.iter().all(|queue| reach.has(queue))
-        };
-        if family.live().any(|set| (set.may_be_active() || !set.is_idle()) && is_foreign(set)) {
+        if self.reach.as_ref().is_some_and(|reach| self.cancels_outside(reach, job.number)) {
             return Err(job.refusal(SavedRefusal::ForeignChildren));
         }
         Ok(())
     }
+
+    /// Whether cancelling a job could cancel a descendant outside these queues.
+    pub(crate) fn cancels_outside(&self, reach: &QueueRestriction, parent: JobNumber) -> bool {
+        let Some(family) = self.families.get(&parent) else { return false };
+        family.live().any(|set| (set.may_be_active() || !set.is_idle()) && is_foreign(set, reach))
+    }
+
+    /// Whether a job may have descendants outside these queues, in any state.
+    pub(crate) fn has_descendants_outside(
+        &self,
+        reach: &QueueRestriction,
+        parent: JobNumber,
+    ) -> bool {
+        let Some(family) = self.families.get(&parent) else { return false };
+        family.live().any(|set| is_foreign(set, reach))
+    }
+}
+
+fn is_foreign(set: &ChildSet, reach: &QueueRestriction) -> bool {
+    set.queues.len() > SET_QUEUES_MAX || !set.queues.iter().all(|queue| reach.has(queue))
 }
