@@ -8,8 +8,8 @@ use super::{completions, help, man_pages};
 use crate::cli::{
     access::{ca, close, keygen, token},
     cluster::{
-        audit, backup, bench, can_stop, dashboard, dev, events, leader, members, reload, restore,
-        serve, setup, status, top, transfer, voters,
+        audit, backup, bench, can_stop, compact, dashboard, dev, events, leader, members, reload,
+        restore, serve, setup, status, top, transfer, voters,
     },
     input::setting_args::ClientArgs,
     jobs::{
@@ -133,7 +133,7 @@ pub(super) enum Command {
     Outbox(outbox::OutboxArgs),
     /// Run failed or other finished jobs again.
     Retry(retry::RetryArgs),
-    /// Delete failed jobs.
+    /// Erase finished jobs and their data.
     Discard(discard::DiscardArgs),
     /// Show finished jobs, the latest first.
     History(history::HistoryArgs),
@@ -179,6 +179,8 @@ pub(super) enum Command {
     /// Run this on the server's own machine; no request fails meanwhile. If a file has an error, nothing changes.
     /// Settings that only a restart can change are listed.
     Reload(reload::ReloadArgs),
+    /// Remove the data of discarded jobs from the servers' files.
+    Compact(compact::CompactArgs),
     /// Back up all jobs, queues and schedules to a file.
     Backup(backup::BackupArgs),
     /// Create a new cluster from a backup.

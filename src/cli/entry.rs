@@ -189,6 +189,7 @@ fn run(
             Command::Open(args) => interruptible(args.run(&session)).await,
             Command::Audit(args) => interruptible(args.run(&session)).await,
             Command::Reload(args) => interruptible(args.run(&session)).await,
+            Command::Compact(args) => interruptible(args.run(&session)).await,
             Command::Backup(args) => interruptible(args.run(&session)).await,
             // These clean up when they are interrupted.
             Command::Gossip(args) => args.run(&session).await,

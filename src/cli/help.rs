@@ -60,6 +60,7 @@ const GROUPS: &[(&str, &[&str])] = &[
             "open",
             "audit",
             "reload",
+            "compact",
             "keygen",
             "ca",
             "backup",

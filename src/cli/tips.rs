@@ -22,6 +22,7 @@ const SYNONYMS: &[(&[&str], &[&str])] = &[
     (&["jobs", "tasks", "ls", "peek"], &["list"]),
     (&["show", "describe", "result", "job"], &["get"]),
     (&["revoke", "remove", "delete", "rm", "kill"], &["cancel", "delete", "revoke"]),
+    (&["erase", "forget"], &["discard"]),
     (&["beat", "cron"], &["schedule"]),
     (&["inspect", "stats", "info"], &["status"]),
     (&["flower", "ui"], &["dashboard"]),

@@ -256,8 +256,13 @@ impl Settlement {
                     Self::Postpone { pause_share, .. } => pause_share.and_then(milliseconds),
                     _ => None,
                 };
-                let request =
-                    ReleaseRequest { work_id, token, delay_ms, pause_share_ms, reason, unstarted };
+                let request = ReleaseRequest {
+                    delay_ms,
+                    pause_share_ms,
+                    reason,
+                    unstarted,
+                    ..ReleaseRequest::new(work_id, token)
+                };
                 client.release(&request).await.map(|_| None)
             }
         }

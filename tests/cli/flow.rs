@@ -1,33 +1,33 @@
-//! Unique jobs, and the limits and pauses of shares.
+//! Unique jobs, costs, and the limits and pauses of queues and shares.
 
 use serde_json::{Value, json};
 
 use crate::harness::{Server, TIMEOUT, User, finish, until};
 
-fn with_server(mut user: User) -> (User, Server) {
+pub(crate) fn with_server(mut user: User) -> (User, Server) {
     let server = Server::start(&user, &user.path("data"));
     user.set("QUEUE_ADDR", &server.address);
     (user, server)
 }
 
-fn words(command: &str) -> Vec<&str> {
+pub(crate) fn words(command: &str) -> Vec<&str> {
     command.split(' ').collect()
 }
 
 /// The output of a command that must succeed.
 #[track_caller]
-fn run(user: &User, command: &str) -> String {
+pub(crate) fn run(user: &User, command: &str) -> String {
     user.queue(&words(command)).with_code(0)
 }
 
 #[track_caller]
-fn answer(user: &User, command: &str) -> Value {
+pub(crate) fn answer(user: &User, command: &str) -> Value {
     serde_json::from_str(&run(user, &format!("{command} -o json"))).unwrap()
 }
 
 /// Claims a job; returns `ID --token TOKEN`.
 #[track_caller]
-fn claim(user: &User, queue: &str) -> String {
+pub(crate) fn claim(user: &User, queue: &str) -> String {
     run(user, &format!("claim {queue} --worker w --lease 1h")).replace(' ', " --token ")
 }
 
@@ -112,7 +112,7 @@ fn shares_are_limited_and_paused() {
     workers_and_operators_pause_a_share(&user);
     for (command, advice) in [
         ("pause pauses --share alice", "--for"),
-        ("pause pauses --for 1h", "--share"),
+        ("fail p1 --token 1 --pause-queue 25h", "must be 1ms to 1d"),
         ("pause pauses --share alice --for 0s", "must be 1ms to 36525d"),
         ("release p1 --token 1 --pause-share 25h", "must be 1ms to 1d"),
     ] {
@@ -120,6 +120,64 @@ fn shares_are_limited_and_paused() {
         assert!(refusal.contains(advice), "{command}: {refusal}");
     }
     user.queue(&words("pause nowhere --share alice --for 1h")).stderr(3);
+}
+
+#[test]
+fn a_rate_with_a_period_counts_the_costs_of_jobs() {
+    let (user, _server) = with_server(User::new());
+    run(&user, "set-queue llm --rate 10/1h");
+    assert!(run(&user, "queues -o table").contains("10/1h"));
+    assert!(run(&user, "queues llm").contains("rate 10\nrate_period_ms 3600000"));
+    assert!(user.queue(&words("add llm --cost 11")).stderr(2).contains("cost"));
+
+    run(&user, "add llm --id a --cost 6");
+    user.write("jobs.jsonl", "{\"payload\": 1}\n{\"payload\": 2, \"cost\": 7}\n");
+    run(&user, "add llm --file jobs.jsonl --import-id f --cost 5");
+    run(&user, "schedule set hourly llm --cron @yearly --cost 8");
+    let scheduled = run(&user, "schedule run hourly");
+    for (id, cost) in [("a", "6"), ("f-1", "5"), ("f-2", "7"), (scheduled.as_str(), "8")] {
+        assert_eq!(answer(&user, &format!("get {id}"))["tags"]["quorate.cost"], cost, "{id}");
+    }
+    assert!(claim(&user, "llm").starts_with("a "));
+    user.queue(&words("claim llm --worker w")).with_code(8);
+
+    run(&user, "set-queue llm --rate 50");
+    assert!(run(&user, "queues -o table").contains("50/s"));
+    run(&user, "set-queue llm --rate 10/1h");
+    let cleared = answer(&user, "set-queue llm --rate none");
+    assert_eq!((&cleared["rate"], &cleared["rate_period_ms"]), (&Value::Null, &Value::Null));
+}
+
+#[test]
+fn workers_and_operators_pause_a_queue_for_a_time() {
+    let (user, _server) = with_server(User::new());
+    run(&user, "add mail --id a");
+    let is_paused_until_resumed = || {
+        assert!(run(&user, "queues -o table").contains("paused for "));
+        assert!(run(&user, "queues mail").contains("paused_until_ms "));
+        user.queue(&words("claim mail --worker w")).with_code(8);
+
+        run(&user, "resume mail");
+        assert!(!run(&user, "queues -o table").contains("paused"));
+    };
+
+    for command in ["release HELD --pause-queue 1h", "fail HELD --retry-in 0s --pause-queue 1h"] {
+        run(&user, &command.replace("HELD", &claim(&user, "mail")));
+        is_paused_until_resumed();
+    }
+    assert_eq!(run(&user, "pause mail --for 1h"), "paused");
+    is_paused_until_resumed();
+    assert!(claim(&user, "mail").starts_with("a "));
+}
+
+#[test]
+fn a_batch_is_refused_if_a_flag_makes_a_job_expire_before_it_is_due() {
+    let (user, _server) = with_server(User::new());
+    user.write("jobs.jsonl", "{\"payload\": 1}\n{\"payload\": 2, \"expires_in_ms\": 1000}\n");
+
+    let refusal = user.queue(&words("add --file jobs.jsonl --batch b --delay 5s")).stderr(2);
+    assert!(refusal.contains("line 2: `expires_in_ms` ends before"), "{refusal}");
+    user.queue(&words("get b")).stderr(3);
 }
 
 fn limits_are_set_shown_and_removed(user: &User) {

@@ -11,7 +11,7 @@ use quorate::{
 use crate::harness::{Server, TIMEOUT, User, until};
 
 /// Puts cancelled jobs into the archive of a node that does not run, as if it had lived for an hour.
-fn fill_archive(data_dir: &Path, ids: &[&str]) {
+pub(crate) fn fill_archive(data_dir: &Path, ids: &[&str]) {
     let mut state = State::with_limits(Limits { retention_ms: 1, ..Limits::default() });
     let mut commands = Vec::new();
     for id in ids {

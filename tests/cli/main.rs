@@ -16,6 +16,7 @@ mod containers;
 mod dashboard;
 mod deploys;
 mod dev;
+mod erase;
 mod events;
 mod flow;
 mod harness;

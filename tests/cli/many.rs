@@ -62,9 +62,9 @@ fn the_newest_failures_are_found_and_retried_by_their_ids() {
     let ids: Vec<String> =
         (1..=1100).filter(|nth| *nth != 200).map(|nth| format!("j-{nth}")).collect();
     let words: Vec<&str> = ["discard"].into_iter().chain(ids.iter().map(String::as_str)).collect();
-    assert_eq!(user.queue(&words).with_code(4), "196");
+    assert_eq!(user.queue(&words).with_code(4), "198");
     let counts = user.queue(&["count", "--by", "state"]).with_code(0);
-    assert_eq!(counts, "pending 1\nfailed 1\ncancelled 2");
+    assert_eq!(counts, "pending 1\nfailed 1");
 }
 
 #[test]

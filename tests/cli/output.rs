@@ -225,6 +225,7 @@ fn every_format_is_taken_by_every_verb() {
             &["transfer", "n1"],
             &["remove-voter", "n9"],
             &["reload"],
+            &["compact"],
             &["keygen"],
             &["ca", "--cluster-key-file", &key],
             &["open"],

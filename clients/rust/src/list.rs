@@ -69,6 +69,7 @@ mod tests {
             work_type: WorkType::parse("send").ok(),
             tags: vec![("a".into(), "b, &=%é:c".into()), ("d".into(), String::new())],
             past: Past {
+                archived: Some(true),
                 share: None,
                 paused: None,
                 waiting_for: "*".parse().ok(),

@@ -16,22 +16,25 @@ use crate::{
     queue::{JobId, QueueName, ScheduleName, ShareName, TokenName, WorkerId},
     wire::{
         AccessResponse, AccessToken, AnnounceRequest, AnnounceResponse, AuditResponse,
-        AwsKeyResponse, BulkAmong, BulkRequest, BulkResponse, ChangeRequest, ChangeResponse,
-        CloseRequest, CountResponse, CreateTokenRequest, CreateTokenResponse, DeadLettersResponse,
-        DiscardRequest, DiscardResponse, ErrorsResponse, GossipKeysResponse, ListForm, ListOrder,
-        ListResponse, OperationRequest, PauseQueueRequest, QueueOperated, QueueResponse,
-        QueuesResponse, ReloadResponse, ResumeQueueRequest, RetentionResponse, RetryRequest,
-        RetryResponse, RevokeTokenResponse, ScheduleOperated, ScheduleResponse, SchedulesResponse,
-        SetDeadLettersRequest, SetQueueRequest, SetQueueResponse, SetRetentionRequest,
-        SetScheduleRequest, TokensResponse, WhyResponse, WorkerOperated, WorkerResponse,
-        WorkersResponse,
+        AwsKeyResponse, BulkAmong, BulkDeed, BulkRequest, BulkResponse, ChangeRequest,
+        ChangeResponse, CloseRequest, CompactResponse, CountResponse, CreateTokenRequest,
+        CreateTokenResponse, DeadLettersResponse, DiscardRequest, DiscardResponse, ErrorsResponse,
+        GossipKeysResponse, ListForm, ListOrder, ListResponse, OperationRequest, PauseQueueRequest,
+        QueueOperated, QueueResponse, QueuesResponse, ReloadResponse, ResumeQueueRequest,
+        RetentionResponse, RetryRequest, RetryResponse, RevokeTokenResponse, ScheduleOperated,
+        ScheduleResponse, SchedulesResponse, SetDeadLettersRequest, SetQueueRequest,
+        SetQueueResponse, SetRetentionRequest, SetScheduleRequest, TokensResponse, WhyResponse,
+        WorkerOperated, WorkerResponse, WorkersResponse,
     },
 };
 
+/// How long a server may search its archive or compact its files, while it still responds to probes.
+const SLOW_CALL_TIMEOUT: Duration = Duration::from_hours(1);
+
 impl Client {
-    /// A page of the jobs that match, in the order in which they were added.
+    /// A page of the jobs that match, in the order in which they were added. With `past.archived`, also of the server's archive.
     pub async fn list(&self, wanted: &ListRequest) -> Result<Answer<ListResponse>, ClientError> {
-        self.read(&wanted.path("/work/list"), RetryPolicy::UntilDeadline).await
+        self.search(wanted, &wanted.path("/work/list")).await
     }
 
     /// Like [`Client::list`], in another form: `ListForm::default().newest_first().brief()`. All pages of a list need the
@@ -46,7 +49,7 @@ impl Client {
         let preview = if form.preview { "&preview=true" } else { "" };
         let retrying = form.retrying.map(|it| format!("&retrying={it}")).unwrap_or_default();
         let path = wanted.path("/work/list") + order + brief + preview + &retrying;
-        self.read(&path, RetryPolicy::UntilDeadline).await
+        self.search(wanted, &path).await
     }
 
     /// Makes the server read its configuration, access tokens and gossip keys again. Only works on the server's machine.
@@ -54,9 +57,15 @@ impl Client {
         self.post("/admin/reload", &serde_json::Map::new()).await
     }
 
+    /// Makes one server rewrite its files without the data of discarded jobs, which may take minutes. Only works on the server's
+    /// machine, or with a token for `admin`.
+    pub async fn compact(&self) -> Result<Answer<CompactResponse>, ClientError> {
+        self.slow_call(Method::POST, "/admin/compact", json(&serde_json::Map::new())).await
+    }
+
     /// The number of jobs that match. Ignores `limit` and `after`.
     pub async fn count(&self, wanted: &ListRequest) -> Result<Answer<CountResponse>, ClientError> {
-        self.read(&wanted.path("/work/count"), RetryPolicy::UntilDeadline).await
+        self.search(wanted, &wanted.path("/work/count")).await
     }
 
     /// Like [`Client::count`], with the number of jobs in each state.
@@ -64,7 +73,7 @@ impl Client {
         &self,
         wanted: &ListRequest,
     ) -> Result<Answer<CountResponse>, ClientError> {
-        self.read(&(wanted.path("/work/count") + "&by=state"), RetryPolicy::UntilDeadline).await
+        self.search(wanted, &(wanted.path("/work/count") + "&by=state")).await
     }
 
     /// The errors of the jobs that match, in at most `limit` groups. Unless `states` says otherwise, only of failed
@@ -89,7 +98,7 @@ impl Client {
     /// response's `next` as `after` of another call. A call without `request_id` gets a new id.
     pub async fn bulk(&self, mut bulk: BulkRequest) -> Result<Answer<BulkResponse>, ClientError> {
         bulk.request_id.get_or_insert_with(fresh_request_id);
-        self.post("/work/bulk", &bulk).await
+        self.send_bulk(bulk.deed, json(&bulk)).await
     }
 
     /// Like [`Client::bulk`], for the jobs with the given ids that also match the filter.
@@ -98,7 +107,7 @@ impl Client {
         mut bulk: BulkAmong,
     ) -> Result<Answer<BulkResponse>, ClientError> {
         bulk.request.request_id.get_or_insert_with(fresh_request_id);
-        self.post("/work/bulk", &bulk).await
+        self.send_bulk(bulk.request.deed, json(&bulk)).await
     }
 
     /// Retries one or many finished jobs, or only names them in a dry run. A call without `request_id` gets a new id.
@@ -110,13 +119,13 @@ impl Client {
         self.post("/work/retry", &retry).await
     }
 
-    /// Deletes dead letters. A call without `request_id` gets a new id.
+    /// Erases one finished job, or the failed jobs of a queue. A call without `request_id` gets a new id.
     pub async fn discard(
         &self,
         mut discard: DiscardRequest,
     ) -> Result<Answer<DiscardResponse>, ClientError> {
         discard.request_id.get_or_insert_with(fresh_request_id);
-        self.post("/work/discard", &discard).await
+        self.slow_call(Method::POST, "/work/discard", json(&discard)).await
     }
 
     /// The number of dead letters, and the limits for them.
@@ -187,6 +196,20 @@ impl Client {
         self.operate(Method::POST, &format!("/queues/{queue}/pause")).await
     }
 
+    /// Pauses a queue for 1 ms to 100 years. Of two such pauses, the later end holds.
+    pub async fn pause_queue_for(
+        &self,
+        queue: &QueueName,
+        pause: Duration,
+    ) -> Result<Answer<QueueOperated>, ClientError> {
+        let request = PauseQueueRequest {
+            share: None,
+            for_ms: Some(milliseconds(pause)),
+            request_id: Some(fresh_request_id()),
+        };
+        self.post(&format!("/queues/{queue}/pause"), &request).await
+    }
+
     /// Resumes a paused queue.
     pub async fn resume_queue(
         &self,
@@ -210,7 +233,7 @@ impl Client {
         self.post(&format!("/queues/{queue}/pause"), &request).await
     }
 
-    /// Ends a share's pause, and its current period of `share_rate`.
+    /// Ends a share's pause, and frees its `share_rate`.
     pub async fn resume_share(
         &self,
         queue: &QueueName,
@@ -417,6 +440,41 @@ impl Client {
         let [since_ms, after] = [since_ms, after].map(Option::unwrap_or_default);
         let path = format!("/audit?limit={limit}{since_ms}{after}");
         self.read(&path, RetryPolicy::UntilDeadline).await
+    }
+
+    /// Reads a list or a count of jobs.
+    async fn search<T: DeserializeOwned>(
+        &self,
+        wanted: &ListRequest,
+        path: &str,
+    ) -> Result<Answer<T>, ClientError> {
+        if wanted.past.archived == Some(true) {
+            return self.slow_call(Method::GET, path, Bytes::new()).await;
+        }
+        self.read(path, RetryPolicy::UntilDeadline).await
+    }
+
+    async fn send_bulk(
+        &self,
+        deed: BulkDeed,
+        body: Bytes,
+    ) -> Result<Answer<BulkResponse>, ClientError> {
+        // A discard may search the archives of all servers.
+        if deed == BulkDeed::Discard {
+            return self.slow_call(Method::POST, "/work/bulk", body).await;
+        }
+        self.write(Method::POST, "/work/bulk", body).await
+    }
+
+    /// Makes a call on which a server may work for longer than the client's timeout.
+    async fn slow_call<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        body: Bytes,
+    ) -> Result<Answer<T>, ClientError> {
+        let render = |_| PreparedRequest { path: path.into(), body: body.clone() };
+        self.once(method, SLOW_CALL_TIMEOUT, RetryPolicy::UntilTimeout, &render).await
     }
 
     /// A page of a list in the order of names. Names have no characters that a query must encode.

@@ -85,6 +85,8 @@ pub(super) enum RetryPolicy {
     UnlessShort,
     /// The same, but return `queue_full` at once, too.
     UnlessFull,
+    /// Like `UntilDeadline`, but begin no round after [`Options::timeout`]. The call's wait is only for a server that works on it.
+    UntilTimeout,
     /// Pause, and try all addresses again, even while no server listens: a server has responded to an earlier request
     /// of the call.
     WhoeverListens,
@@ -209,7 +211,12 @@ impl Transport {
     pub(super) async fn call(&self, call: &Call<'_>) -> Result<RawResponse, ClientError> {
         let start = Instant::now();
         let deadline = start + self.options.timeout + call.wait;
-        self.look_up(deadline - start).await?;
+        let retry_deadline = match call.persistence {
+            RetryPolicy::UntilTimeout => start + self.options.timeout,
+            _ => deadline,
+        };
+        self.look_up(retry_deadline - start).await?;
+
         let mut history = CallHistory::default();
         let mut pause = PAUSE_MIN;
         loop {
@@ -234,7 +241,10 @@ impl Transport {
             let is_timed_out = match call.persistence {
                 RetryPolicy::OneRound => true,
                 RetryPolicy::WhoeverListens => false,
-                RetryPolicy::UntilDeadline | RetryPolicy::UnlessShort | RetryPolicy::UnlessFull => {
+                RetryPolicy::UntilDeadline
+                | RetryPolicy::UntilTimeout
+                | RetryPolicy::UnlessShort
+                | RetryPolicy::UnlessFull => {
                     !history.has_responded() && start.elapsed() >= self.options.patience
                 }
             };
@@ -244,7 +254,7 @@ impl Transport {
             // A retry without time for its response would turn a rejection into an unknown outcome.
             let needed = (self.options.timeout / 4).min(Duration::from_secs(1));
             let needed = if history.retry_after.is_zero() { Duration::ZERO } else { needed };
-            if is_timed_out || Instant::now() + rest + needed >= deadline {
+            if is_timed_out || Instant::now() + rest + needed >= retry_deadline {
                 return Err(self.end(history));
             }
             sleep(rest).await;

@@ -1,5 +1,5 @@
 //! Gives unique jobs a payload. In a job without `payload`, a server takes `unique` for a part of the payload, and adds a
-//! duplicate. Beside `payload`, a server either heeds the field or refuses it.
+//! duplicate. Beside `payload`, a server either heeds the field or refuses it. The same holds for `cost`.
 
 use std::borrow::Cow;
 
@@ -8,10 +8,11 @@ use serde_json::value::RawValue;
 use crate::wire::{AddRequest, CompleteRequest};
 
 fn lacks_payload(job: &AddRequest) -> bool {
-    job.payload.is_none() && (job.unique.is_some() || job.on_duplicate.is_some())
+    job.payload.is_none()
+        && (job.unique.is_some() || job.on_duplicate.is_some() || job.cost.is_some())
 }
 
-/// Gives a unique job without a payload the default, `{}`.
+/// Gives such a job without a payload the default, `{}`.
 pub(super) fn ensure_payload(job: &mut AddRequest) {
     if lacks_payload(job) {
         job.payload = RawValue::from_string("{}".to_owned()).ok();

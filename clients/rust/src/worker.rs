@@ -427,7 +427,8 @@ impl Claimed {
             JobOutcome::Failed(failure) if failure.is_release => {
                 let request = ReleaseRequest {
                     delay_ms: failure.retry_in.map(milliseconds),
-                    pause_share_ms: failure.pause_share_ms,
+                    pause_share_ms: failure.pauses.share_ms,
+                    pause_queue_ms: failure.pauses.queue_ms,
                     ..self.release()
                 };
                 client.client().release(&request).await.map(|_| None)?
@@ -441,7 +442,8 @@ impl Claimed {
                     retry: failure.retry,
                     retry_in_ms: failure.retry_in.map(milliseconds),
                     min_backoff_ms: None,
-                    pause_share_ms: failure.pause_share_ms,
+                    pause_share_ms: failure.pauses.share_ms,
+                    pause_queue_ms: failure.pauses.queue_ms,
                     forget,
                     interrupted: false,
                 };

@@ -70,7 +70,7 @@ struct CreateArgs {
     /// Grant these scopes; comma-separated or repeated.
     #[arg(long, required = true, value_enum, value_delimiter = ',', value_name = "SCOPE")]
     scope: Vec<Scope>,
-    /// Limit the token to jobs of this queue, or of all that match `mail*`; comma-separated or repeated.
+    /// Limit the token to this queue, or to all that match `mail*`; comma-separated or repeated.
     #[arg(long, value_delimiter = ',', value_name = "QUEUE", value_parser = QueuePattern::parse)]
     queue: Vec<QueuePattern>,
     /// Rate-limit the token to this many requests per second on each server. Heartbeats and calls that end a job are exempt.
@@ -128,7 +128,7 @@ impl TokenArgs {
                 let is_wide = |scope: &Scope| matches!(scope, Scope::Manage | Scope::Admin);
                 if !args.queue.is_empty() && args.scope.iter().any(is_wide) {
                     print_stderr(
-                        "note: with --queue, a token can only add, claim, end, cancel and show single jobs, whatever its scopes; only SQS calls can manage its queues\n",
+                        "note: with --queue, a token only reaches its own queues, jobs and schedules, whatever its scopes. It can't manage workers, tokens or the cluster\n",
                     );
                 }
                 created(&client.create_token(args.request()).await?)

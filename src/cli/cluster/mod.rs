@@ -4,6 +4,7 @@ pub(crate) mod audit;
 pub(crate) mod backup;
 pub(crate) mod bench;
 pub(crate) mod can_stop;
+pub(crate) mod compact;
 pub(crate) mod dashboard;
 pub(crate) mod dev;
 pub(crate) mod events;

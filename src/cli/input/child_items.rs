@@ -80,10 +80,12 @@ impl ChildItems {
         let (mut hash, mut hints) = (Sha256::new(), HintPrinter::default());
         let (mut queue, mut text) = (defaults.job.queue.clone(), Vec::new());
         while let Some(ParsedJob { mut job, line, .. }) = jobs.next()? {
-            if is_batch {
-                defaults.check_queue(&job).map_err(|reason| ImportError::Bad { line, reason })?;
-            }
-            defaults.apply(&mut job);
+            let completed = if is_batch {
+                defaults.complete(&mut job)
+            } else {
+                defaults.complete_in_any_queue(&mut job)
+            };
+            completed.map_err(|reason| ImportError::Bad { line, reason })?;
             if let Some(reason) = problem(&job, total) {
                 return Err(ImportError::Bad { line, reason }.into());
             }

@@ -91,8 +91,14 @@ impl FilterArgs {
         self.queue.as_ref().filter(|_| !has_more)
     }
 
+    /// Whether a share or a tag is among the conditions, as when they select a customer's jobs.
+    pub(crate) fn has_share_or_tag(&self) -> bool {
+        self.share.is_some() || !self.tags.is_empty()
+    }
+
     fn past(&self) -> Past {
         Past {
+            archived: None,
             share: self.share.clone(),
             paused: None,
             waiting_for: self.waiting_for.clone(),

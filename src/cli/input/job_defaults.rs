@@ -1,7 +1,7 @@
 //! The flags of `queue add` as defaults for the jobs of a file.
 
 use super::job_file::IF_DATA;
-use crate::wire::AddRequest;
+use crate::{queue::COST_TAG, wire::AddRequest};
 
 /// The values for jobs that don't have their own.
 #[derive(Clone, Default)]
@@ -38,6 +38,10 @@ impl JobDefaults {
             job.depends_on.clone_from(&all.depends_on);
             fill!(depends_min);
         }
+        // An exported job has its cost as a tag.
+        if !job.tags.contains_key(COST_TAG) {
+            fill!(cost);
+        }
         fill!(payload queue work_type priority lease_ms expires_in_ms group run_max_ms share private);
         for (name, need) in &all.needs {
             job.needs.entry(name.clone()).or_insert_with(|| need.clone());
@@ -50,6 +54,11 @@ impl JobDefaults {
     /// Fills in the values that the job lacks, and checks that they fit its own.
     pub(crate) fn complete(&self, job: &mut AddRequest) -> Result<(), String> {
         self.check_queue(job)?;
+        self.complete_in_any_queue(job)
+    }
+
+    /// The same for a job that may name another queue than the command.
+    pub(crate) fn complete_in_any_queue(&self, job: &mut AddRequest) -> Result<(), String> {
         self.apply(job);
         job.check_expiry(job.delay_ms.unwrap_or(0)).map_err(|error| error.error)
     }

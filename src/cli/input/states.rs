@@ -16,6 +16,22 @@ const STATES: [JobState; 9] = [
     JobState::Expired,
 ];
 
+/// A state, or `None` for the word `any`.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct StateOrAny(Option<JobState>);
+
+/// Returns the states that were named; `None` if `any` is among them.
+pub(crate) fn named(states: &[StateOrAny]) -> Option<Vec<JobState>> {
+    states.iter().map(|state| state.0).collect()
+}
+
+/// Accepts the states that fit, and the word `any`.
+pub(crate) fn or_any(fits: fn(JobState) -> bool) -> impl TypedValueParser<Value = StateOrAny> {
+    let names = STATES.into_iter().filter(move |state| fits(*state)).map(JobState::as_str);
+    let state = |name: String| StateOrAny(STATES.into_iter().find(|state| state.as_str() == name));
+    PossibleValuesParser::new(names.chain(["any"])).map(state)
+}
+
 /// Accepts every state.
 pub(crate) fn any() -> impl TypedValueParser<Value = JobState> {
     one_of(|_| true)

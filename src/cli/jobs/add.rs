@@ -30,7 +30,9 @@ use crate::{
     },
     client::{Answer, fresh_job_id},
     config,
-    queue::{GroupName, JobId, KEY_BYTES_MAX, OnDuplicate, QueueName, ShareName, WorkType},
+    queue::{
+        GroupName, JobId, KEY_BYTES_MAX, OnDuplicate, QueueName, RATE_MAX, ShareName, WorkType,
+    },
     wire::{AddRequest, AddResponse, Need, PAYLOAD_BYTES_MAX},
 };
 
@@ -86,6 +88,10 @@ pub(super) struct JobArgs {
     /// and the queue can limit each share.
     #[arg(long, value_name = "NAME", value_parser = ShareName::parse)]
     share: Option<ShareName>,
+    /// Count each start of the job this many times towards the rates of its queue and its share, for example once per
+    /// token [default: 1].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(RATE_MAX)))]
+    cost: Option<u32>,
 }
 
 /// What to do if an unfinished job has the same key.
@@ -95,7 +101,7 @@ enum DuplicatePolicy {
     Skip,
     /// Add the job only if the existing job has started.
     Follow,
-    /// Debounce: like `follow`, but a job that hasn't started gets this payload and this delay.
+    /// Debounce: like `follow`, but a job that hasn't started gets this payload, cost and delay.
     Replace,
 }
 
@@ -254,7 +260,7 @@ impl JobArgs {
     pub(super) fn request(self, queue: Option<QueueName>) -> Result<AddRequest, Failure> {
         let read = |given: String| input::json("--payload", &given, PAYLOAD_BYTES_MAX);
         let mut payload = self.payload.map(read).transpose()?;
-        let has_more = self.run_max.is_some() || self.share.is_some();
+        let has_more = self.run_max.is_some() || self.share.is_some() || self.cost.is_some();
         if payload.is_none() && (has_more || !self.need.is_empty()) {
             // The API reads these fields only beside a `payload`.
             payload = Some(nothing());
@@ -273,6 +279,7 @@ impl JobArgs {
             needs: needs::needs(self.need),
             run_max_ms: self.run_max.map(input::milliseconds),
             share: self.share,
+            cost: self.cost,
             ..AddRequest::default()
         };
         Ok(self.retry_for.into_iter().fold(request, AddRequest::retry_for))
@@ -409,6 +416,7 @@ mod tests {
     fn what_cannot_be_right_is_refused_before_anything_is_sent() {
         for words in [
             &["--priority", "101"][..],
+            &["--cost", "0"],
             &["a/b"],
             &["--delay", "5"],
             &["--tag", "k"],

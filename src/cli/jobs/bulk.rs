@@ -25,6 +25,8 @@ use crate::{
 
 /// The most jobs that a filter may match without `--limit` or `--all`.
 const UNCONFIRMED_MAX: u64 = 100;
+/// The most ids that a dry run shows.
+const NAMED_MAX: usize = 10;
 
 /// How many of the matching jobs to process.
 #[derive(Debug, Clone, Copy, Args)]
@@ -123,6 +125,9 @@ impl BulkOperation {
             BulkDeed::Change if self.change.as_ref().is_some_and(|it| it.queue.is_some()) => {
                 "the state changed meanwhile, the payload exceeds the queue's max_bytes, or the move would deadlock the job's group"
             }
+            BulkDeed::Discard => {
+                "an unfinished job depends on it (discard again when that job has ended), or the state changed meanwhile. `queue discard ID` explains each case"
+            }
             _ => "the state changed meanwhile, or doesn't allow this",
         };
         format!("skipped {}: {why}\n", jobs(count))
@@ -137,11 +142,13 @@ impl BulkOperation {
     ) -> Result<Exit, Failure> {
         let ids: Vec<JobId> = ids.into_iter().collect::<BTreeSet<_>>().into_iter().collect();
         let (mut parts, mut after, mut count) = (ids.chunks(BATCH_ITEMS_MAX).peekable(), None, 0);
+        let mut earlier = None;
         let last = loop {
             let work_ids = Some(parts.peek().copied().unwrap_or_default().to_vec());
             let request = BulkRequest { after, ..self.request(is_dry) };
             let round = session.client.bulk_among(BulkAmong { request, work_ids }).await;
             let round = round.map_err(|error| self.after(error.into(), count))?.value;
+            let round = with_earlier(round, earlier.take());
             count += round.count;
             after = round.next.as_deref().and_then(Cursor::parse);
             if after.is_none() {
@@ -150,6 +157,7 @@ impl BulkOperation {
             if round.stopped.is_some() || parts.peek().is_none() {
                 break round;
             }
+            earlier = Some(round);
         };
         let skipped = (ids.len() as u64).saturating_sub(count);
         let exit = if let Some(why) = &last.stopped {
@@ -158,6 +166,7 @@ impl BulkOperation {
         } else if skipped > 0 {
             let hint = match self.deed {
                 BulkDeed::Retry => ", and `queue retry ID` explains the refusal",
+                BulkDeed::Discard => ", and `queue discard ID` explains the refusal",
                 _ => "",
             };
             print_stderr(&format!(
@@ -252,39 +261,60 @@ impl BulkOperation {
         count: &Cell<u64>,
     ) -> Result<BulkResponse, Failure> {
         let mut request = self.request(is_dry);
-        let (mut bar, mut skipped) = (None, 0);
+        let mut bar = None;
+        let mut earlier = None;
         loop {
             request.limit = page_size(most - count.get()).min(self.round_max());
             let round = session.client.bulk(request.clone()).await?.value;
+            let round = with_earlier(round, earlier.take());
             count.set(count.get() + round.count);
-            skipped += round.skipped.unwrap_or_default();
             let is_over = round.next.is_none() || round.stopped.is_some() || count.get() >= most;
             if is_over {
-                return Ok(BulkResponse { skipped: (skipped > 0).then_some(skipped), ..round });
+                return Ok(round);
             }
-            if bar.is_none() && !is_dry && std::io::stderr().is_terminal() {
-                let left = session.client.count(&self.which()).await?.value.count;
-                bar = Some(progress_bar(left.saturating_add(count.get()).min(most)));
+
+            // A search of the archives takes further rounds even for a few jobs.
+            let is_long = !self.searches_archives() || count.get() >= u64::from(JOBS_AT_ONCE);
+            if bar.is_none() && is_long && !is_dry && std::io::stderr().is_terminal() {
+                bar = Some(self.progress(session, count.get(), most).await);
             }
             if let Some(bar) = &bar {
                 bar.set_position(count.get());
             }
+
             request.after = round.next.as_deref().and_then(Cursor::parse);
+            earlier = Some(round);
         }
+    }
+
+    /// Returns a progress bar after `done` jobs. It is hidden if the others can't be counted, as without the scope `read`.
+    async fn progress(&self, session: &Session, done: u64, most: u64) -> ProgressBar {
+        match session.client.count(&self.which()).await {
+            Ok(left) => progress_bar(left.value.count.saturating_add(done).min(most)),
+            Err(_) => ProgressBar::hidden(),
+        }
+    }
+
+    /// Whether the servers also search their archives, as they do for a discard of more than failed jobs.
+    pub(super) fn searches_archives(&self) -> bool {
+        self.deed == BulkDeed::Discard
+            && self.filter.states.iter().any(|state| *state != JobState::Failed)
     }
 
     async fn run_dry(self, session: &Session, most: u64) -> Result<Exit, Failure> {
         let request = BulkRequest { limit: page_size(most), ..self.request(true) };
         let mut found = session.client.bulk(request).await?.value;
         let has_more = found.next.is_some() && found.count < most;
-        if has_more && self.deed == BulkDeed::Retry {
-            // A count would include the jobs that a retry skips.
+        if has_more && (self.deed == BulkDeed::Retry || self.searches_archives()) {
+            // A count would include the jobs that the action skips, and covers only one archive.
             let count = Cell::new(0);
-            found.skipped = self.rounds(session, most, true, &count).await?.skipped;
+            found = self.rounds(session, most, true, &count).await?;
             found.count = count.get();
         } else if has_more {
             found.count = session.client.count(&self.which()).await?.value.count.min(most);
-        } else if found.count == 0 {
+        }
+
+        if found.count == 0 {
             self.warn_of_unknown_queue(session).await;
         }
         self.end(session, &found, Exit::OK)
@@ -314,7 +344,8 @@ impl BulkOperation {
 
     /// Returns the request that counts the same jobs.
     fn which(&self) -> ListRequest {
-        let JobFilter { queue, states, work_type, tags, past } = self.filter.clone();
+        let JobFilter { queue, states, work_type, tags, mut past } = self.filter.clone();
+        past.archived = self.searches_archives().then_some(true);
         let tags = tags.into_iter().collect();
         let states =
             if states.is_empty() { self.deed.states(self.change.as_ref()) } else { states };
@@ -342,6 +373,7 @@ impl BulkOperation {
         if let Some(count) = response.skipped.filter(|_| !session.style.is_json()) {
             print_stderr(&self.skipped(count));
         }
+        warn_of_unsearched(&response.unsearched);
         session.end(&self.report(response), exit)
     }
 
@@ -364,6 +396,27 @@ impl BulkOperation {
     }
 }
 
+/// Adds to a round what the rounds before it have reported, apart from their count.
+fn with_earlier(mut round: BulkResponse, earlier: Option<BulkResponse>) -> BulkResponse {
+    let Some(earlier) = earlier else { return round };
+    round.skipped = earlier.skipped.into_iter().chain(round.skipped).reduce(u64::saturating_add);
+    round.work_ids = earlier.work_ids.into_iter().chain(round.work_ids).take(NAMED_MAX).collect();
+
+    round.unsearched.extend(earlier.unsearched);
+    round.unsearched.sort_unstable();
+    round.unsearched.dedup();
+    round
+}
+
+/// Names the servers whose archives a discard couldn't search, if there are any.
+pub(super) fn warn_of_unsearched(servers: &[String]) {
+    for server in servers {
+        print_stderr(&format!(
+            "warning: the archive of {server} couldn't be searched, and may have further matching jobs. Repeat this command when `queue status` shows that the server is healthy\n"
+        ));
+    }
+}
+
 fn progress_bar(length: u64) -> ProgressBar {
     let bar = ProgressBar::new(length);
     match ProgressStyle::with_template(
@@ -380,6 +433,22 @@ mod tests {
 
     fn bulk(deed: BulkDeed) -> BulkOperation {
         BulkOperation::new(deed, JobFilter::default())
+    }
+
+    #[test]
+    fn the_last_round_reports_what_all_rounds_skipped_and_could_not_search() {
+        let rounds = [
+            r#"{"status":"discarded","count":1,"work_ids":["a"],"skipped":2,"next":"a1-0","rev":9}"#,
+            r#"{"status":"discarded","count":0,"unsearched":["n3"],"skipped":1,"next":"a1-5","rev":9}"#,
+            r#"{"status":"discarded","count":1,"work_ids":["b"],"unsearched":["n3","n2"],"rev":9}"#,
+        ];
+        let rounds = rounds.map(|body| serde_json::from_str::<BulkResponse>(body).unwrap());
+
+        let last = rounds.into_iter().reduce(|earlier, round| with_earlier(round, Some(earlier)));
+        let last = last.unwrap();
+        assert_eq!((last.skipped, last.next), (Some(3), None));
+        assert_eq!(last.unsearched, ["n2", "n3"]);
+        assert_eq!(last.work_ids, ["a", "b"].map(|id| JobId::parse(id).unwrap()));
     }
 
     #[test]

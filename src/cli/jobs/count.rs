@@ -2,15 +2,19 @@
 
 use clap::{Args, ValueEnum};
 
+use super::list::suggest_archive;
 use crate::{
     cli::{
         base::{Exit, Failure},
-        input::{filter::FilterArgs, states},
+        input::{
+            filter::FilterArgs,
+            states::{self, StateOrAny},
+        },
         output::report::{Cell, CommandOutput, Table, state_name},
         session::Session,
     },
     client::Answer,
-    queue::{JobState, QueueName},
+    queue::QueueName,
     wire::CountResponse,
 };
 
@@ -18,6 +22,7 @@ const EXAMPLES: &str = "\
 Examples:
   queue count mail --state pending
   queue count --tag customer=7 --by state
+  queue count --share shop-7 --archived
   queue count --error 'connection refused' --ended-since 1h";
 
 /// Count jobs.
@@ -28,8 +33,11 @@ pub(crate) struct CountArgs {
     #[arg(value_name = "QUEUE", value_parser = QueueName::parse, conflicts_with = "queue")]
     of_queue: Option<QueueName>,
     /// Select jobs in this state; comma-separated or repeated.
-    #[arg(long = "state", value_name = "STATE", value_parser = states::any(), value_delimiter = ',')]
-    states: Vec<JobState>,
+    #[arg(long = "state", value_name = "STATE", value_parser = states::or_any(|_| true), value_delimiter = ',')]
+    states: Vec<StateOrAny>,
+    /// Also search the server's archive, which has the finished jobs whose retention is over.
+    #[arg(long)]
+    archived: bool,
     /// Count the jobs of each state separately; prints `state count`.
     #[arg(long, value_name = "WHAT")]
     by: Option<GroupBy>,
@@ -45,11 +53,17 @@ enum GroupBy {
 
 impl CountArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
-        let wanted = self.which.request(self.of_queue, self.states);
+        let states = states::named(&self.states).unwrap_or_default();
+        let mut wanted = self.which.request(self.of_queue, states);
+        wanted.past.archived = self.archived.then_some(true);
+
         let response = match self.by {
             None => session.client.count(&wanted).await?,
             Some(GroupBy::State) => session.client.count_by_state(&wanted).await?,
         };
+        if response.value.count == 0 {
+            suggest_archive(session, &wanted);
+        }
         session.end(&report(response), Exit::OK)
     }
 }

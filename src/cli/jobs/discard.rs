@@ -1,90 +1,164 @@
-//! `queue discard`: deletes failed jobs.
+//! `queue discard`: erases finished jobs.
 
 use clap::Args;
 
-use super::bulk::{BulkOperation, SelectionArgs};
+use super::bulk::{BulkOperation, SelectionArgs, warn_of_unsearched};
 use crate::{
     cli::{
         base::{Exit, Failure},
-        input::filter::job_or_filter,
+        input::{
+            filter::{FilterArgs, job_or_filter},
+            states::{self, StateOrAny},
+        },
         output::{
             pages::page_size,
-            report::{CommandOutput, Table, jobs},
+            report::{CommandOutput, Table, jobs, print_stderr},
         },
         session::Session,
     },
+    queue::{JobId, JobState, QueueName},
     wire::{BulkDeed, DiscardRequest, DiscardResponse, Discarded, DiscardedJobs},
 };
 
 const EXAMPLES: &str = "\
 Examples:
-  queue discard 01J8ZQ4N3V6W1T0R5B7C9D2E4F
-  queue discard --queue mail --all
-  queue discard --type thumbnail --ended-before 2d --dry-run
+  queue discard 01J8ZQ4N3V6W1T0R5B7C9D2E4F            one finished job, even if it is archived
+  queue discard --queue mail --all                    the failed jobs of a queue
+  queue discard --share shop-7 --state any --dry-run  count all finished jobs of a tenant
+  queue discard --share shop-7 --state any --all      erase them, also from the archives
 
-A deleted job's payload isn't erased: `queue get` and `queue history` still find it in the
-archive.";
+A discard erases a job's payload, result, saved values and logs on every server, and can't be
+undone. To erase unfinished jobs, cancel them first. A completed job is skipped while an unfinished
+job depends on it. More than 100 jobs require --all or --limit.
 
-/// Delete failed jobs; prints how many.
+The data can't be read any more, but stays in the servers' files for a day, or until you run
+`queue compact`. Backups keep their copies.";
+
+/// Erase finished jobs and their data; prints how many.
 #[derive(Debug, Args)]
 #[command(
-    override_usage = "queue discard <ID>...\n       queue discard --queue <QUEUE>|--error <TEXT>|… [--all]"
+    override_usage = "queue discard <ID>...\n       queue discard --queue <QUEUE>|--share <NAME>|… [--state <STATE>] [--all]"
 )]
 #[command(after_help = EXAMPLES, group = job_or_filter())]
 pub(crate) struct DiscardArgs {
     #[command(flatten)]
     selection: SelectionArgs,
+    /// Select jobs in this state; comma-separated or repeated. With any other state than `failed`, the archives are searched
+    /// too [default: failed].
+    #[arg(long, value_name = "STATE", requires = "filter", conflicts_with = "work_id",
+          value_parser = states::or_any(JobState::is_terminal), value_delimiter = ',')]
+    state: Vec<StateOrAny>,
 }
 
 impl DiscardArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
-        let SelectionArgs { work_id, more, amount, dry_run, which: found_by } = self.selection;
-        if !more.is_empty() {
-            let ids = work_id.into_iter().chain(more);
-            return BulkOperation::of_any_state(BulkDeed::Discard)
-                .run_among(session, ids, dry_run)
-                .await;
-        }
-        let queue = found_by.queue_alone().filter(|_| !dry_run).cloned();
+        let SelectionArgs { work_id, more, amount, dry_run, which } = self.selection;
         let deed = BulkDeed::Discard;
-        let bulk = BulkOperation::new(deed, found_by.filter(deed.states(None)));
-        let mut left = match work_id {
-            Some(_) => 1,
-            None => amount.maximum(session, &bulk, dry_run).await?,
-        };
-        if work_id.is_none() && queue.is_none() {
-            return bulk.run(session, left, dry_run).await;
+        let of_any_state = BulkOperation::of_any_state(deed);
+        if let Some(work_id) = work_id {
+            if more.is_empty() && !dry_run {
+                return discard_job(session, work_id).await;
+            }
+            let ids = [work_id].into_iter().chain(more);
+            return of_any_state.run_among(session, ids, dry_run).await;
         }
 
-        let mut count = 0;
-        loop {
-            let limit = page_size(left);
-            let which = match (&work_id, &queue) {
-                (Some(work_id), _) => Discarded::Job { work_id: work_id.clone() },
-                (None, Some(queue)) => {
-                    Discarded::Jobs(DiscardedJobs { queue: queue.clone(), limit })
-                }
-                (None, None) => unreachable!("one of them is there"),
-            };
-            let request = DiscardRequest { which, request_id: None };
-            let response = session.client.discard(request).await;
-            let response = response.map_err(|error| after(Failure::from(error), count))?.value;
-            count += response.count;
-            left = left.saturating_sub(response.count);
-            if !response.more || left == 0 || response.count == 0 {
-                return session.end(&report(&DiscardResponse { count, ..response }), Exit::OK);
-            }
+        let finished = of_any_state.filter.states;
+        let states = match states::named(&self.state) {
+            None => finished.clone(),
+            Some(named) if named.is_empty() => deed.states(None),
+            Some(named) => named,
+        };
+        let is_any_state = finished.iter().all(|state| states.contains(state));
+        let bulk = BulkOperation::new(deed, which.clone().filter(states));
+        let maximum = amount.maximum(session, &bulk, dry_run).await?;
+
+        // This call needs only the scope `work`.
+        if let Some(queue) = which.queue_alone()
+            && !dry_run
+            && !bulk.searches_archives()
+        {
+            return discard_failed(session, queue, maximum).await;
+        }
+
+        let exit = bulk.run(session, maximum, dry_run).await?;
+        if exit == Exit::OK && !dry_run && which.has_share_or_tag() {
+            warn_of_remaining(session, which, is_any_state).await;
+        }
+        Ok(exit)
+    }
+}
+
+async fn discard_job(session: &Session, work_id: JobId) -> Result<Exit, Failure> {
+    let request = DiscardRequest { which: Discarded::Job { work_id }, request_id: None };
+    let response = session.client.discard(request).await?.value;
+
+    warn_of_unsearched(&response.unsearched);
+    session.end(&report(&response), Exit::OK)
+}
+
+/// Discards at most `maximum` failed jobs of a queue.
+async fn discard_failed(
+    session: &Session,
+    queue: &QueueName,
+    maximum: u64,
+) -> Result<Exit, Failure> {
+    let mut count = 0;
+    loop {
+        let limit = page_size(maximum - count);
+        let which = Discarded::Jobs(DiscardedJobs { queue: queue.clone(), limit });
+        let response = session.client.discard(DiscardRequest { which, request_id: None }).await;
+        let response = response.map_err(|error| after(Failure::from(error), count))?.value;
+
+        count += response.count;
+        if !response.more || count >= maximum || response.count == 0 {
+            return session.end(&report(&DiscardResponse { count, ..response }), Exit::OK);
         }
     }
 }
 
-/// Adds to a failure that `count` jobs were deleted in earlier rounds.
+/// Says how many jobs still match a filter in any state, so that nobody believes that a customer is erased who isn't.
+async fn warn_of_remaining(session: &Session, which: FilterArgs, is_any_state: bool) {
+    let mut request = which.request(None, Vec::new());
+    // A discard of all finished states has just searched the archives.
+    request.past.archived = (!is_any_state).then_some(true);
+    let counts = match session.client.count_by_state(&request).await {
+        Ok(response) => response.value.states.unwrap_or_default(),
+        Err(error) => {
+            print_stderr(&format!(
+                "warning: other jobs may still match, because they couldn't be counted: {error}\n"
+            ));
+            return;
+        }
+    };
+
+    let count = |is_finished: bool| -> u64 {
+        let states = counts.iter().filter(|(state, _)| state.is_terminal() == is_finished);
+        states.map(|(_, count)| count).sum()
+    };
+    let unfinished = count(false);
+    if unfinished > 0 {
+        print_stderr(&format!(
+            "warning: unfinished jobs still match ({unfinished}). To erase them, run `queue cancel` with the same filter, then discard with --state any\n"
+        ));
+    }
+
+    let finished = count(true);
+    if finished > 0 {
+        let advice = if is_any_state { "--all" } else { "--state any --all" };
+        print_stderr(&format!(
+            "warning: finished jobs still match ({finished}). To erase them, discard again with {advice}\n"
+        ));
+    }
+}
+
+/// Adds to a failure that `count` jobs were discarded in earlier rounds.
 fn after(failure: Failure, count: u64) -> Failure {
     if count == 0 {
         return failure;
     }
     let told =
-        failure.map_message(|message| format!("{message}\n{} deleted before that", jobs(count)));
+        failure.map_message(|message| format!("{message}\n{} discarded before that", jobs(count)));
     told.with("count", count)
 }
 

@@ -6,16 +6,20 @@ use serde_json::json;
 use crate::{
     cli::{
         base::{Exit, Failure},
-        input::{filter::FilterArgs, states},
+        input::{
+            filter::FilterArgs,
+            states::{self, StateOrAny},
+        },
         output::{
             job_table,
             pages::{PagePrinter, items_of, page_size},
-            report::{CommandOutput, StdoutState},
+            report::{CommandOutput, StdoutState, print_stderr},
         },
         session::Session,
     },
     client::{Answer, ListRequest},
-    queue::{JobState, QueueName},
+    config::Format,
+    queue::QueueName,
     wire::{ListForm, ListResponse},
 };
 
@@ -25,6 +29,7 @@ Examples:
   queue list --newest --limit 10               the 10 jobs that were added last
   queue list --state claimed,running --all     all jobs that workers hold
   queue list --error timeout --ended-since 1h  timeouts of the last hour
+  queue list --share shop-7 --archived --all   a tenant's jobs, also those in the archive
   queue list --tag customer=7 -o jsonl --all | jq .payload
 
 JSON output is always one object. To continue a list, pass the value of `next` to --after.";
@@ -38,8 +43,11 @@ pub(crate) struct ListArgs {
     #[arg(value_name = "QUEUE", value_parser = QueueName::parse, conflicts_with = "queue")]
     of_queue: Option<QueueName>,
     /// Select jobs in this state; comma-separated or repeated.
-    #[arg(long = "state", value_name = "STATE", value_parser = states::any(), value_delimiter = ',')]
-    states: Vec<JobState>,
+    #[arg(long = "state", value_name = "STATE", value_parser = states::or_any(|_| true), value_delimiter = ',')]
+    states: Vec<StateOrAny>,
+    /// Also search the server's archive, which has the finished jobs whose retention is over.
+    #[arg(long)]
+    archived: bool,
     /// Select jobs that await a retry, of the job or of a workflow's step.
     #[arg(long)]
     retrying: bool,
@@ -68,17 +76,25 @@ impl ListArgs {
         let form = self.form();
         let mut wanted = self.request();
         let mut pages = PagePrinter::new(session.style, "items");
+        let mut has_jobs = false;
         loop {
             wanted.limit = page_size(left);
             let response = session.client.list_as(&wanted, form).await?;
             left = left.saturating_sub(response.value.items.len() as u64);
+            let is_empty = response.value.items.is_empty();
+            has_jobs |= !is_empty;
+
             if left == 0 || response.value.next.is_none() {
                 let list = &response.value;
                 let rest = json!({"next": list.next, "rev": list.rev});
-                pages.finish(&report(&response), &rest, note(list).as_deref())?;
+                pages.finish(&report(&response), &rest, note(list, has_jobs).as_deref())?;
+                if !has_jobs && form.retrying.is_none() {
+                    suggest_archive(session, &wanted);
+                }
                 return Ok(Exit::OK);
             }
-            if pages.print(&report(&response))? == StdoutState::Gone {
+
+            if !is_empty && pages.print(&report(&response))? == StdoutState::Gone {
                 return Ok(Exit::OK);
             }
             wanted.after = response.value.next;
@@ -93,18 +109,39 @@ impl ListArgs {
     }
 
     fn request(self) -> ListRequest {
-        ListRequest { after: self.after, ..self.which.request(self.of_queue, self.states) }
+        let states = states::named(&self.states).unwrap_or_default();
+        let mut request = self.which.request(self.of_queue, states);
+        request.after = self.after;
+        request.past.archived = self.archived.then_some(true);
+        request
     }
 }
 
-/// Returns the note below the last page.
-fn note(list: &ListResponse) -> Option<String> {
+/// Mentions `--archived` after a search that found nothing, if it may have been for old jobs. Scripts get no hint, because they
+/// often poll.
+pub(super) fn suggest_archive(session: &Session, wanted: &ListRequest) {
+    let past = &wanted.past;
+    let times =
+        [past.added_before_ms, past.added_since_ms, past.ended_before_ms, past.ended_since_ms];
+    let is_specific =
+        past.share.is_some() || !wanted.tags.is_empty() || times.iter().any(Option::is_some);
+    let includes_finished =
+        wanted.states.is_empty() || wanted.states.iter().any(|state| state.is_terminal());
+
+    let is_for_people = session.style.format == Format::Table;
+    if is_for_people && is_specific && includes_finished && past.archived.is_none() {
+        print_stderr("hint: to search older finished jobs too, add --archived\n");
+    }
+}
+
+/// Returns the note below the last page. `has_jobs` says whether any page had jobs.
+fn note(list: &ListResponse, has_jobs: bool) -> Option<String> {
     match &list.next {
         Some(next) => Some(format!(
             "There are more jobs: use --limit N or --all, or continue with --after {next}."
         )),
-        None if list.items.is_empty() => Some("no jobs".into()),
-        None => None,
+        None if has_jobs => None,
+        None => Some("no jobs".into()),
     }
 }
 
@@ -142,8 +179,10 @@ mod tests {
     #[test]
     fn people_are_told_that_there_are_more() {
         let mut list = answer().value;
-        assert!(note(&list).unwrap().contains("--after c1-2"));
+        assert!(note(&list, true).unwrap().contains("--after c1-2"));
         list.next = None;
-        assert_eq!(note(&list), None);
+        list.items.clear();
+        assert_eq!(note(&list, true), None, "an earlier page had jobs");
+        assert_eq!(note(&list, false).unwrap(), "no jobs");
     }
 }

@@ -13,7 +13,7 @@ use crate::{
         session::Session,
     },
     client::Answer,
-    queue::{QueueName, SHARE_PAUSE_BY_OPERATOR_MS_MAX, ShareName},
+    queue::{PAUSE_BY_OPERATOR_MS_MAX, QueueName, ShareName},
     wire::{QueueOperated, QueueResponse},
 };
 
@@ -25,13 +25,13 @@ pub(crate) struct PauseArgs {
     /// Pause only this share of the queue, for the time in `--for`.
     #[arg(long, value_name = "NAME", value_parser = ShareName::parse, requires = "duration")]
     share: Option<ShareName>,
-    /// With `--share`: pause for this long. A new pause never shortens an existing one.
-    #[arg(long = "for", value_name = "DURATION", value_parser = duration, requires = "share")]
+    /// Pause for this long. A new pause never shortens an existing one [default: until `queue resume`].
+    #[arg(long = "for", value_name = "DURATION", value_parser = duration)]
     duration: Option<Duration>,
 }
 
 fn duration(text: &str) -> Result<Duration, String> {
-    input::duration_within(text, 1..=SHARE_PAUSE_BY_OPERATOR_MS_MAX)
+    input::duration_within(text, 1..=PAUSE_BY_OPERATOR_MS_MAX)
 }
 
 impl PauseArgs {
@@ -43,8 +43,9 @@ impl PauseArgs {
                 super::shares::warn_if_unknown(session, queue, share).await;
                 response
             }
+            (None, Some(duration)) => client.pause_queue_for(queue, duration).await?,
             (None, None) => client.pause_queue(queue).await?,
-            _ => unreachable!("each requires the other"),
+            (Some(_), None) => unreachable!("--share requires --for"),
         };
         session.end(&report(&response), Exit::OK)
     }
@@ -55,7 +56,7 @@ impl PauseArgs {
 pub(crate) struct ResumeArgs {
     #[command(flatten)]
     of: QueueArg,
-    /// Resume only this share: end its pause, and its current period of `--share-rate`.
+    /// Resume only this share: end its pause, and free its `--share-rate`.
     #[arg(long, value_name = "NAME", value_parser = ShareName::parse)]
     share: Option<ShareName>,
 }

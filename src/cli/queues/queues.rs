@@ -10,11 +10,12 @@ use crate::{
         output::{
             pages::{PagePrinter, items_of},
             report::{Cell, CommandOutput, StdoutState, Table, for_people, shortened, state_name},
+            times::now_ms,
         },
         session::Session,
     },
     client::Answer,
-    queue::{JobState, QueueName, SHARE_PERIOD_MS_DEFAULT},
+    queue::{JobState, QueueName, RATE_PERIOD_MS_DEFAULT},
     wire::{Queue, QueueResponse, QueuesResponse},
 };
 
@@ -100,19 +101,29 @@ fn limits(queue: &Queue) -> String {
     let of = |count: u64, limit: Option<u64>, what: &str| {
         limit.map(|limit| format!("{count} of {limit} {what}"))
     };
-    let period = input::as_typed(queue.share_rate_period_ms.unwrap_or(SHARE_PERIOD_MS_DEFAULT));
+    let period = input::as_typed(queue.share_rate_period_ms.unwrap_or(RATE_PERIOD_MS_DEFAULT));
+    let rate_period = queue.rate_period_ms.map_or_else(|| "s".to_owned(), input::as_typed);
     let limits = [
-        queue.paused.then(|| "paused".to_owned()),
+        pause(queue),
         of(queue.jobs, queue.max_jobs, "jobs"),
         of(queue.bytes, queue.max_bytes, "bytes"),
         of(queue.leased, queue.max_leased, "leased"),
-        queue.rate_per_second.map(|rate| format!("{rate}/s")),
+        queue.rate.or(queue.rate_per_second).map(|rate| format!("{rate}/{rate_period}")),
         queue.share_max_leased.map(|limit| format!("{limit} leased per share")),
         queue.share_rate.map(|rate| format!("{rate}/{period} per share")),
         queue.max_age_ms.map(|ms| format!("max. age {}", input::as_typed(ms))),
         queue.dead_letters_to.as_ref().map(|target| format!("dead letters to {target}")),
     ];
     limits.into_iter().flatten().collect::<Vec<_>>().join(", ")
+}
+
+/// Describes the queue's pause, if it has one.
+fn pause(queue: &Queue) -> Option<String> {
+    if queue.paused {
+        return Some("paused".to_owned());
+    }
+    let left_ms = queue.paused_until_ms?.saturating_sub(now_ms());
+    Some(format!("paused for {}", for_people(left_ms)))
 }
 
 fn whole(response: &Answer<QueueResponse>) -> CommandOutput {
@@ -153,6 +164,9 @@ pub(super) fn pairs(queue: &Queue) -> Vec<(String, String)> {
     }
     for (name, value) in [
         ("demand", queue.demand),
+        ("paused_until_ms", queue.paused_until_ms),
+        ("rate", queue.rate.map(u64::from)),
+        ("rate_period_ms", queue.rate_period_ms),
         ("reserve_after_ms", queue.reserve_after_ms),
         ("share_max_leased", queue.share_max_leased),
         ("share_rate", queue.share_rate.map(u64::from)),

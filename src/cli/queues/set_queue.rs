@@ -16,7 +16,7 @@ use crate::{
     config,
     queue::{
         MAX_AGE_MS_MAX, MAX_AGE_MS_MIN, MAX_ATTEMPTS_MAX, Patch, QueueName, RATE_MAX,
-        SHARE_PERIOD_MS_MAX, SHARE_PERIOD_MS_MIN,
+        RATE_PERIOD_MS_DEFAULT, RATE_PERIOD_MS_MAX, RATE_PERIOD_MS_MIN,
     },
     wire::{SetQueueRequest, SetQueueResponse},
 };
@@ -27,6 +27,7 @@ const COUNT_MAX: u64 = (1 << 53) - 1;
 const EXAMPLES: &str = "\
 Examples:
   queue set-queue mail --max-jobs 100000 --rate 50
+  queue set-queue mail --rate 500/1m               500 jobs within any minute
   queue set-queue mail --share-rate 100/1m         100 jobs per minute for each tenant
   queue set-queue mail --max-age 4d --dead-letters-to mail-dead --dead-letters-after 10
   queue set-queue mail --max-jobs none             remove the limit
@@ -50,16 +51,16 @@ pub(crate) struct SetQueueArgs {
     /// Limit concurrency: run at most this many jobs of the queue at once.
     #[arg(long, value_name = "N|none", value_parser = count)]
     max_leased: Option<ClearableValue<u64>>,
-    /// Limit the rate: start at most this many jobs of the queue per second.
-    #[arg(long, value_name = "N|none", value_parser = rate)]
-    rate: Option<ClearableValue<u32>>,
+    /// Limit the rate: start at most this many jobs of the queue per second (`50`), or within any period of 100ms to 1d
+    /// (`500/1m`). A job counts as often as its `--cost` says.
+    #[arg(long, value_name = "N[/DURATION]|none", value_parser = rate)]
+    rate: Option<ClearableValue<Rate>>,
     /// Limit concurrency per share (tenant key): run at most this many of its jobs at once.
     #[arg(long, value_name = "N|none", value_parser = count)]
     share_max_leased: Option<ClearableValue<u64>>,
-    /// Limit the rate per share: start at most this many of its jobs per second (`5`), or per period of 100ms to 1d
-    /// (`100/1m`).
-    #[arg(long, value_name = "N[/DURATION]|none", value_parser = share_rate)]
-    share_rate: Option<ClearableValue<ShareRate>>,
+    /// Limit the rate of each share, in the same way as `--rate`.
+    #[arg(long, value_name = "N[/DURATION]|none", value_parser = rate)]
+    share_rate: Option<ClearableValue<Rate>>,
     /// Set the lease (visibility timeout) of jobs that don't set their own; `none` is 30s.
     #[arg(long, value_name = "DURATION|none", value_parser = lease)]
     default_lease: Option<ClearableValue<u64>>,
@@ -87,9 +88,9 @@ pub(crate) struct SetQueueArgs {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct ClearableValue<T>(Option<T>);
 
-/// The value of `--share-rate`.
+/// The value of `--rate` or `--share-rate`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct ShareRate {
+struct Rate {
     starts: u32,
     /// `None` is the default, one second.
     period_ms: Option<u64>,
@@ -97,12 +98,17 @@ struct ShareRate {
 
 impl SetQueueArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
+        let queue = self.queue.clone();
+        let response = session.client.set_queue(&queue, self.request()).await?;
+        session.end(&report(&response), Exit::OK)
+    }
+
+    fn request(self) -> SetQueueRequest {
         let share_rate = self.share_rate.map(|ClearableValue(rate)| rate);
-        let change = SetQueueRequest {
+        let mut change = SetQueueRequest {
             max_jobs: patch(self.max_jobs),
             max_bytes: patch(self.max_bytes),
             max_leased: patch(self.max_leased),
-            rate_per_second: patch(self.rate),
             default_lease_ms: patch(self.default_lease),
             max_attempts: patch(self.max_attempts),
             private: self.private.map_or(Patch::Keep, Patch::Set),
@@ -117,8 +123,20 @@ impl SetQueueArgs {
             dead_letters_after: patch(self.dead_letters_after),
             ..SetQueueRequest::default()
         };
-        let response = session.client.set_queue(&self.queue, change).await?;
-        session.end(&report(&response), Exit::OK)
+
+        // Older servers only know `rate_per_second`, which also resets the period.
+        match patch(self.rate) {
+            Patch::Keep => {}
+            Patch::Clear => change.rate_per_second = Patch::Clear,
+            Patch::Set(Rate { starts, period_ms: None | Some(RATE_PERIOD_MS_DEFAULT) }) => {
+                change.rate_per_second = Patch::Set(starts);
+            }
+            Patch::Set(Rate { starts, period_ms: Some(period_ms) }) => {
+                change.rate = Patch::Set(starts);
+                change.rate_period_ms = Patch::Set(period_ms);
+            }
+        }
+        change
     }
 }
 
@@ -146,15 +164,16 @@ fn count(text: &str) -> Result<ClearableValue<u64>, String> {
     setting(text, |text| within(text, 1..=COUNT_MAX))
 }
 
-fn rate(text: &str) -> Result<ClearableValue<u32>, String> {
-    setting(text, |text| within(text, 1..=RATE_MAX))
-}
-
-fn share_rate(text: &str) -> Result<ClearableValue<ShareRate>, String> {
+fn rate(text: &str) -> Result<ClearableValue<Rate>, String> {
     setting(text, |text| {
         let (starts, period) = text.split_once('/').unzip();
-        let starts = within(starts.unwrap_or(text), 1..=RATE_MAX)?;
-        Ok(ShareRate { starts, period_ms: period.map(period_ms).transpose()? })
+        let starts = starts.unwrap_or(text);
+        if starts.contains('.') && starts.parse::<f64>().is_ok() {
+            return Err("must be a whole number; name a longer period instead, such as `30/1m` for 0.5 per second".to_owned());
+        }
+
+        let starts = within(starts, 1..=RATE_MAX)?;
+        Ok(Rate { starts, period_ms: period.map(period_ms).transpose()? })
     })
 }
 
@@ -165,7 +184,7 @@ fn period_ms(text: &str) -> Result<u64, String> {
         "s" | "m" | "h" | "d" => format!("1{text}"),
         _ => text.to_owned(),
     };
-    let period = input::duration_within(&period, SHARE_PERIOD_MS_MIN..=SHARE_PERIOD_MS_MAX);
+    let period = input::duration_within(&period, RATE_PERIOD_MS_MIN..=RATE_PERIOD_MS_MAX);
     period.map(input::milliseconds).map_err(|error| format!("the period {error}"))
 }
 
@@ -215,7 +234,7 @@ mod tests {
     use clap::Parser as _;
 
     use super::*;
-    use crate::cli::Cli;
+    use crate::cli::args::{Cli, Command};
 
     #[test]
     fn a_setting_is_a_value_or_none_or_stays() {
@@ -226,24 +245,37 @@ mod tests {
     }
 
     #[test]
-    fn a_share_rate_is_for_a_second_or_a_period() {
+    fn a_rate_is_for_a_second_or_a_period() {
         for (text, period_ms) in [("5", None), ("5/90s", Some(90_000)), ("5/h", Some(3_600_000))] {
-            assert_eq!(
-                share_rate(text),
-                Ok(ClearableValue(Some(ShareRate { starts: 5, period_ms })))
-            );
+            assert_eq!(rate(text), Ok(ClearableValue(Some(Rate { starts: 5, period_ms }))));
         }
-        assert_eq!(share_rate("none"), Ok(ClearableValue(None)));
+        assert_eq!(rate("none"), Ok(ClearableValue(None)));
+    }
+
+    #[test]
+    fn only_a_rate_with_another_period_needs_the_newer_fields() {
+        for (text, body) in [
+            ("50", r#"{"rate_per_second":50}"#),
+            ("50/1s", r#"{"rate_per_second":50}"#),
+            ("none", r#"{"rate_per_second":null}"#),
+            ("500/1m", r#"{"rate":500,"rate_period_ms":60000}"#),
+        ] {
+            let cli = Cli::try_parse_from(["queue", "set-queue", "q", "--rate", text]).unwrap();
+            let Command::SetQueue(args) = cli.command else { panic!("it is a set-queue") };
+            assert_eq!(serde_json::to_string(&args.request()).unwrap(), body);
+        }
     }
 
     #[test]
     fn a_setting_out_of_its_range_is_usage_with_the_range() {
         for (words, hint) in [
             (["--max-jobs", "0"], "must be 1 to 9007199254740991, or `none`"),
-            (["--rate", "1.5"], "must be 1 to 1000000, or `none`"),
+            (["--rate", "0.5"], "such as `30/1m` for 0.5 per second"),
+            (["--rate", "0"], "must be 1 to 1000000000, or `none`"),
+            (["--rate", "5/25h"], "the period must be 100ms to 1d"),
             (["--max-attempts", "1001"], "must be 1 to 1000, or `none`"),
             (["--default-lease", "60"], "has no unit"),
-            (["--share-rate", "0/1m"], "must be 1 to 1000000, or `none`"),
+            (["--share-rate", "0/1m"], "must be 1 to 1000000000, or `none`"),
             (["--share-rate", "5/60"], "the period `60` has no unit"),
             (["--share-rate", "5/"], "needs a period"),
             (["--share-rate", "5/99ms"], "the period must be 100ms to 1d"),

@@ -22,7 +22,7 @@ const EXAMPLES: &str = "\
 Examples:
   queue shares mail
   queue list mail --share shop-7       show the jobs of one share
-  queue resume mail --share shop-7     end its pause and its rate period";
+  queue resume mail --share shop-7     end its pause and free its rate";
 
 /// The most characters of a share's name in a table.
 const NAME_MAX: usize = 128;

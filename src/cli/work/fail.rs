@@ -37,8 +37,11 @@ pub(crate) struct FailArgs {
     #[arg(long, value_name = "DURATION", value_parser = config::duration)]
     retry_in: Option<Duration>,
     /// Also pause the job's share: start none of its jobs in this queue for this long, at most 1d.
-    #[arg(long, value_name = "DURATION", value_parser = settle::share_pause)]
+    #[arg(long, value_name = "DURATION", value_parser = settle::pause)]
     pause_share: Option<Duration>,
+    /// Also pause the job's queue: start none of its jobs for this long, at most 1d.
+    #[arg(long, value_name = "DURATION", value_parser = settle::pause)]
+    pause_queue: Option<Duration>,
 }
 
 impl FailArgs {
@@ -52,6 +55,7 @@ impl FailArgs {
             retry_in_ms: self.retry_in.map(input::milliseconds),
             min_backoff_ms: None,
             pause_share_ms: self.pause_share.map(input::milliseconds),
+            pause_queue_ms: self.pause_queue.map(input::milliseconds),
             forget: Vec::new(),
             interrupted: false,
         };

@@ -31,8 +31,11 @@ pub(crate) struct ReleaseArgs {
     #[arg(long, value_name = "DURATION", value_parser = config::duration)]
     delay: Option<Duration>,
     /// Also pause the job's share: start none of its jobs in this queue for this long, at most 1d.
-    #[arg(long, value_name = "DURATION", value_parser = settle::share_pause)]
+    #[arg(long, value_name = "DURATION", value_parser = settle::pause)]
     pause_share: Option<Duration>,
+    /// Also pause the job's queue: start none of its jobs for this long, at most 1d.
+    #[arg(long, value_name = "DURATION", value_parser = settle::pause)]
+    pause_queue: Option<Duration>,
     /// Record this reason in the job's history.
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
@@ -51,6 +54,7 @@ impl ReleaseArgs {
             unstarted: self.unstarted,
             delay_ms: self.delay.map(input::milliseconds),
             pause_share_ms: self.pause_share.map(input::milliseconds),
+            pause_queue_ms: self.pause_queue.map(input::milliseconds),
         };
         let response = session.client.release(&request).await?;
         session.end(&settled::report(&response), Exit::OK)

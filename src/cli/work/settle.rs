@@ -7,7 +7,7 @@ use clap::Args;
 use crate::{
     cli::{base::Failure, input, session::Session},
     config::ProcessEnvironment,
-    queue::{JobId, SHARE_PAUSE_MS_MAX, Token},
+    queue::{JobId, PAUSE_MS_MAX, Token},
     worker::Secrets,
 };
 
@@ -87,9 +87,9 @@ pub(super) fn secrets(session: &Session) -> Secrets {
     session.secrets(&ProcessEnvironment::of_this_process())
 }
 
-/// Reads the value of `--pause-share`.
-pub(super) fn share_pause(text: &str) -> Result<Duration, String> {
-    input::duration_within(text, 1..=SHARE_PAUSE_MS_MAX)
+/// Reads the value of `--pause-share` or `--pause-queue`.
+pub(super) fn pause(text: &str) -> Result<Duration, String> {
+    input::duration_within(text, 1..=PAUSE_MS_MAX)
 }
 
 #[cfg(test)]

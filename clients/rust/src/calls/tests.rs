@@ -570,3 +570,36 @@ async fn a_save_is_retried_without_a_leader_but_not_in_a_shortage() {
         assert_eq!(server.calls().len(), 2);
     }
 }
+
+#[tokio::test]
+async fn only_a_search_of_the_archive_may_outlast_the_timeout() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address: Uri = format!("http://{}", listener.local_addr().unwrap()).parse().unwrap();
+    let client = client_of(&[&address], 50);
+    let mut archived = ListRequest::default();
+    archived.past.archived = Some(true);
+
+    // The server responds to the first count only after a later, ordinary count has timed out.
+    let respond = async {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
+        client.count(&ListRequest::default()).await.unwrap_err();
+
+        let body = r#"{"count":3,"rev":7}"#;
+        let response = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+        stream.write_all(response.as_bytes()).await.unwrap();
+        stream
+    };
+    let both = async { tokio::join!(client.count(&archived), respond) };
+    let (counted, _stream) = tokio::time::timeout(Duration::from_secs(30), both).await.unwrap();
+    assert_eq!(counted.unwrap().value.count, 3);
+}
+
+#[tokio::test]
+async fn a_refused_compaction_is_retried_only_until_the_timeout() {
+    let server = Server::start(vec![refuse(Code::NotReady)]).await;
+    let client = client_of(&[&server.address], 200);
+
+    let ended = tokio::time::timeout(Duration::from_secs(30), client.compact()).await.unwrap();
+    assert!(matches!(ended, Err(ClientError::Api(error)) if error.code == Code::NotReady));
+}

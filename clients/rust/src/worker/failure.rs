@@ -4,7 +4,7 @@ use std::{any::Any, error::Error, fmt, iter, time::Duration};
 
 use crate::{
     calls::milliseconds,
-    queue::{SHARE_PAUSE_MS_MAX, StepName},
+    queue::{PAUSE_MS_MAX, StepName},
 };
 
 /// The reason why an attempt failed, and whether the job is retried. `?` converts any error to a `Failure`, after which
@@ -16,8 +16,44 @@ pub struct Failure {
     pub(super) retry_in: Option<Duration>,
     /// Whether the job goes back, and its attempt doesn't count.
     pub(super) is_release: bool,
-    pub(super) pause_share_ms: Option<u64>,
+    pub(super) pauses: Pauses,
     step_error: Option<Box<StepError>>,
+}
+
+/// How long a failure pauses the job's share and its queue.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Pauses {
+    pub(super) share_ms: Option<u64>,
+    pub(super) queue_ms: Option<u64>,
+}
+
+impl Pauses {
+    /// These pauses, and those of `other` that these lack.
+    pub(super) fn or(self, other: Self) -> Self {
+        Self {
+            share_ms: self.share_ms.or(other.share_ms),
+            queue_ms: self.queue_ms.or(other.queue_ms),
+        }
+    }
+
+    /// The longer pause of each kind.
+    pub(super) fn longest(self, other: Self) -> Self {
+        Self {
+            share_ms: self.share_ms.max(other.share_ms),
+            queue_ms: self.queue_ms.max(other.queue_ms),
+        }
+    }
+
+    /// The time until both pauses have ended; 0 without a pause.
+    pub(super) fn duration_ms(self) -> u64 {
+        self.share_ms.max(self.queue_ms).unwrap_or(0)
+    }
+}
+
+/// A pause in the range that servers accept; `None` for no pause.
+fn pause_ms(pause: Duration) -> Option<u64> {
+    let ms = milliseconds(pause).min(PAUSE_MS_MAX);
+    (ms > 0).then_some(ms)
 }
 
 impl Failure {
@@ -28,7 +64,7 @@ impl Failure {
             retry: None,
             retry_in: None,
             is_release: false,
-            pause_share_ms: None,
+            pauses: Pauses::default(),
             step_error: None,
         }
     }
@@ -51,9 +87,16 @@ impl Failure {
     /// Also pauses the job's share: none of its jobs in this queue start for that long, at most 24 hours. Has no effect
     /// on a job without a share.
     #[must_use]
-    pub fn pause_share(self, pause: Duration) -> Self {
-        let ms = milliseconds(pause).min(SHARE_PAUSE_MS_MAX);
-        Self { pause_share_ms: (ms > 0).then_some(ms), ..self }
+    pub fn pause_share(mut self, pause: Duration) -> Self {
+        self.pauses.share_ms = pause_ms(pause);
+        self
+    }
+
+    /// Also pauses the job's queue: none of its jobs start for that long, at most 24 hours.
+    #[must_use]
+    pub fn pause_queue(mut self, pause: Duration) -> Self {
+        self.pauses.queue_ms = pause_ms(pause);
+        self
     }
 
     pub(super) fn of_panic(panic: &(dyn Any + Send)) -> Self {

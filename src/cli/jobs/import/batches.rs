@@ -215,6 +215,22 @@ mod tests {
     }
 
     #[test]
+    fn the_default_cost_is_only_for_jobs_without_their_own() {
+        let parse = |json: &str| AddRequest::parse(json.as_bytes()).unwrap();
+        let defaults = JobDefaults { job: parse(r#"{"payload":1,"cost":5}"#), retry_for: None };
+
+        for (json, cost) in [
+            (r#"{"payload":1}"#, Some(5)),
+            (r#"{"payload":1,"cost":2}"#, Some(2)),
+            (r#"{"payload":1,"tags":{"quorate.cost":"2"}}"#, None),
+        ] {
+            let mut job = parse(json);
+            defaults.apply(&mut job);
+            assert_eq!(job.cost, cost, "{json}");
+        }
+    }
+
+    #[test]
     fn a_job_cannot_contradict_the_named_queue() {
         let parse = |json: &str| AddRequest::parse(json.as_bytes()).unwrap();
         let defaults = JobDefaults { job: parse(r#"{"queue":"users"}"#), retry_for: None };

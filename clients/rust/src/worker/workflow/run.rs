@@ -25,6 +25,7 @@ use crate::{
     Claimed, Failure,
     queue::{OutcomeKind, StepName},
     wire::SavedResponse,
+    worker::failure::Pauses,
 };
 
 /// A step or a wait. They have separate names.
@@ -73,8 +74,8 @@ pub(super) struct RunState {
     /// The steps that have made a call themselves. Their outcomes aren't saved.
     pub(super) misused: Vec<StepName>,
     pub(super) has_checkpoint: bool,
-    /// The pause that a step's last attempt has asked for.
-    pub(super) pause_share_ms: Option<u64>,
+    /// The pauses that a step's last attempt has asked for.
+    pub(super) pauses: Pauses,
     /// Whether the function has returned or restarts. Its waits and backoffs are then abandoned.
     pub(super) has_ended: bool,
     /// The state with which the job restarts once the function has returned.
@@ -98,7 +99,7 @@ pub(super) struct CallRecord {
 pub(super) struct StepRetry {
     pub(super) at: Instant,
     pub(super) reason: String,
-    pub(super) pause_share_ms: Option<u64>,
+    pub(super) pauses: Pauses,
     /// Whether the time isn't saved, so that the job must not resume earlier.
     pub(super) is_snooze: bool,
 }
@@ -125,10 +126,10 @@ impl Drop for Counted<'_> {
 impl RunState {
     /// The latest snooze, or else the earliest retry. It has the longest pause that any retry asks for.
     pub(super) fn next_retry(&self) -> Option<StepRetry> {
-        let pause_share_ms = self.retries.values().filter_map(|it| it.pause_share_ms).max();
+        let pauses = self.retries.values().map(|retry| retry.pauses).reduce(Pauses::longest)?;
         let snooze = self.retries.values().filter(|it| it.is_snooze).max_by_key(|it| it.at);
         let next = snooze.or_else(|| self.retries.values().min_by_key(|it| it.at))?;
-        Some(StepRetry { pause_share_ms, ..next.clone() })
+        Some(StepRetry { pauses, ..next.clone() })
     }
 }
 
@@ -208,7 +209,7 @@ impl Claimed {
         }
         self.check()?;
         ended.map_err(|mut failure| {
-            failure.pause_share_ms = failure.pause_share_ms.or(self.state(|it| it.pause_share_ms));
+            failure.pauses = failure.pauses.or(self.state(|state| state.pauses));
             failure
         })
     }

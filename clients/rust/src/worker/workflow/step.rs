@@ -22,6 +22,7 @@ use crate::{
     calls::milliseconds,
     queue::{MAX_ATTEMPTS_MAX, OutcomeKind, WAIT_TIMEOUT_MS_MAX},
     wire::{STEP_ERROR_BYTES_MAX, SavedError, to_json},
+    worker::failure::Pauses,
 };
 
 /// How long a shutdown holds a step back while others run. They may need its result.
@@ -189,12 +190,8 @@ impl Call<'_> {
                 return Err(failure);
             }
             if failure.is_release {
-                self.back_off(
-                    after(failure.retry_in.unwrap_or_default()),
-                    None,
-                    failure.pause_share_ms,
-                )
-                .await?;
+                self.back_off(after(failure.retry_in.unwrap_or_default()), None, failure.pauses)
+                    .await?;
                 if job.state(|state| state.has_ended) {
                     return Err(suspended());
                 }
@@ -214,11 +211,11 @@ impl Call<'_> {
             };
             if failure.retry == Some(false) || number >= max_attempts {
                 job.change(|state| {
-                    state.pause_share_ms = state.pause_share_ms.or(failure.pause_share_ms);
+                    state.pauses = state.pauses.or(failure.pauses);
                 });
                 return self.save_final(error).await;
             }
-            self.save_and_back_off(&error, failure.pause_share_ms).await?;
+            self.save_and_back_off(&error, failure.pauses).await?;
             failed = Some(error);
         }
     }
@@ -233,15 +230,17 @@ impl Call<'_> {
     async fn save_and_back_off(
         &self,
         error: &SavedError,
-        pause_share_ms: Option<u64>,
+        mut pauses: Pauses,
     ) -> Result<(), Failure> {
         let (name, sent) = (self.name.clone(), error.clone());
         let saving =
             |turn: Turn| async move { turn.send_save(&name, RawValue::NULL, Some(&sent)).await };
-        let pause_share_ms = pause_share_ms.filter(|_| self.job.share.is_some());
+        if self.job.share.is_none() {
+            pauses.share_ms = None;
+        }
         if let Some(ms) = self.job.in_turn(saving).await? {
-            let delay = Duration::from_millis(ms.max(pause_share_ms.unwrap_or(0)));
-            return self.back_off(after(delay), Some(&error.message), pause_share_ms).await;
+            let delay = Duration::from_millis(ms.max(pauses.duration_ms()));
+            return self.back_off(after(delay), Some(&error.message), pauses).await;
         }
         // The error is unsaved, so a release would lose the count of attempts.
         let at =
@@ -258,14 +257,14 @@ impl Call<'_> {
         &self,
         at: Instant,
         error: Option<&str>,
-        pause_share_ms: Option<u64>,
+        pauses: Pauses,
     ) -> Result<(), Failure> {
         let (job, reason) =
             (self.job, format!("the step {}: {}", self.name, error.unwrap_or("snoozed")));
         job.change(|state| {
             state.retries.insert(
                 self.name.clone(),
-                StepRetry { at, reason, pause_share_ms, is_snooze: error.is_none() },
+                StepRetry { at, reason, pauses, is_snooze: error.is_none() },
             );
         });
         let idle = self.idle();

@@ -325,9 +325,11 @@ impl Turn {
             self.job.state(|it| (it.next_retry(), it.held_back == 0 && it.open_wait.is_none()));
         let until_retry =
             retry.as_ref().filter(|it| is_alone || it.is_snooze).map(|it| ms_until(it.at));
+        let pauses = retry.as_ref().map(|retry| retry.pauses).unwrap_or_default();
         self.send_release(ReleaseRequest {
             delay_ms: delay.map(milliseconds).or(until_retry),
-            pause_share_ms: retry.as_ref().and_then(|it| it.pause_share_ms),
+            pause_share_ms: pauses.share_ms,
+            pause_queue_ms: pauses.queue_ms,
             reason: Some(retry.map_or_else(|| reason.to_owned(), |it| it.reason)),
             ..self.job.release()
         })

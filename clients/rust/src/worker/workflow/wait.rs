@@ -193,9 +193,9 @@ impl Turn {
             return Ok(None);
         }
         let (retry, held_back) = job.state(|state| (state.next_retry(), state.held_back));
-        // A wait would delay a step that is held back, can't pause a share, and may end before a snooze.
+        // A wait would delay a step that is held back, can't pause a share or a queue, and may end before a snooze.
         let needs_release = held_back > 0
-            || retry.as_ref().is_some_and(|it| it.is_snooze || it.pause_share_ms.is_some());
+            || retry.as_ref().is_some_and(|it| it.is_snooze || it.pauses.duration_ms() > 0);
         let Awaited { deadline, sleep, topics, close } = awaited;
         let (work_id, timeout_ms) = (job.work_id.clone(), deadline.map(ms_until));
         let keeping = WaitRequest {
