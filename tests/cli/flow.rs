@@ -175,7 +175,7 @@ fn a_batch_is_refused_if_a_flag_makes_a_job_expire_before_it_is_due() {
     let (user, _server) = with_server(User::new());
     user.write("jobs.jsonl", "{\"payload\": 1}\n{\"payload\": 2, \"expires_in_ms\": 1000}\n");
 
-    let refusal = user.queue(&words("add --file jobs.jsonl --batch b --delay 5s")).stderr(2);
+    let refusal = user.queue(&words("add --file jobs.jsonl --batch b --delay 5s")).stderr(1);
     assert!(refusal.contains("line 2: `expires_in_ms` ends before"), "{refusal}");
     user.queue(&words("get b")).stderr(3);
 }
