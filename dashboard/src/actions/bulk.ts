@@ -78,9 +78,9 @@ export function matching(query: URLSearchParams): Target {
 /** Returns the conditions with which `queue discard` erases the same jobs, if there are any. */
 function discardConditions(query: URLSearchParams): URLSearchParams | undefined {
   const isOnlyFailed = query.getAll("state").join() === "failed";
-  if (isOnlyFailed) return withParameter(query, "state");
-  // With other states, the command always includes the archive.
-  return query.has("archived") ? query : undefined;
+  // The command searches the archives if, and only if, it has other states than `failed`.
+  if (isOnlyFailed === query.has("archived")) return undefined;
+  return withParameter(query, isOnlyFailed ? "state" : "archived");
 }
 
 export function selected(jobs: Job[]): Target {

@@ -49,6 +49,7 @@ function confirmationOf(verb: Verb, job: GetResponse): Confirmation | undefined 
 
   if (verb === "retry" && state === "completed")
     return { title, button, text: RUNS_AGAIN, consent: "I have checked that this work may be done twice" };
+  if (job.archived) return { title, button, text: `${text} Earlier archived jobs with this id are erased too.` };
   if (verb === "retry") return children && { title, button, text };
   // The server refuses to discard a completed job that others wait for.
   if (!dependents.length || state === "completed") return { title, button, text };
@@ -78,8 +79,20 @@ export function jobAction(verb: Verb, job: Versioned<GetResponse>): Action {
   };
 }
 
-async function discard({ work_id, recordVersion }: SeenJob): Promise<Outcome> {
-  const { unsearched = [] } = await change(CALLS.discard, {}, { work_id }, { ifVersion: recordVersion, timeoutMs: 60_000 });
+/** Throws if a new job has taken an archived job's id, because a discard would erase that job instead. */
+async function requireArchived(work_id: string) {
+  const current = await call("GET /work/get/{work_id}", { work_id }).catch((error: CallError) => {
+    if (error.code !== "not_found") throw error;
+  });
+  if (current && !current.archived && !current.tombstone) throw new Error(`A new job has the id ${work_id}. Close this dialog to see it.`);
+}
+
+async function discard({ work_id, recordVersion, archived }: Versioned<Job>): Promise<Outcome> {
+  // With a version, the server wouldn't search the archives.
+  if (archived) await requireArchived(work_id);
+  const ifVersion = archived ? undefined : recordVersion;
+
+  const { unsearched = [] } = await change(CALLS.discard, {}, { work_id }, { ifVersion, timeoutMs: 60_000 });
   const text = `${work_id} discarded`;
   return unsearched.length ? { text: `${text}. ${describeUnsearched(unsearched)}`, isWarning: true } : text;
 }
