@@ -2,7 +2,7 @@
 import { change, forgetKeys } from "../api/change";
 import { call } from "../api/client";
 import { ENDED, filterOf } from "../api/jobs";
-import { isUpgrading } from "../api/status";
+import { isUpgrading, tokenQueues } from "../api/status";
 import type { BulkRequest, BulkResponse, BulkSummary, ErrorGroup, Job, JobFilter, JobState } from "../api/types.gen";
 import { withParameter } from "../router";
 import { command, filterFlags } from "../text/command";
@@ -120,7 +120,10 @@ async function countFor(verb: Verb, { where, hasArchived, size = Infinity }: Tar
   return counted;
 }
 
-const describeSkipped = (count: number) => `${plural(count, "job")} skipped, because unfinished jobs may still read the results.`;
+function describeSkipped(count: number): string {
+  const otherReason = tokenQueues.value && ", or because of children in other queues";
+  return `${plural(count, "job")} skipped, because unfinished jobs may still read the results${otherReason}.`;
+}
 
 /** Returns a discard of the counted jobs. It follows `next` to the end, because the archives come last. */
 function discardOf({ count, where, position }: Counted): Action["run"] {
