@@ -12,6 +12,7 @@ mod corruption;
 mod discovery;
 mod drain;
 mod encryption;
+mod erase;
 mod events;
 mod history;
 mod hostile;

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::support::{Setup, TestNode, cluster, eventually};
 
 /// The latest call of the audit that fits, once it is there.
-async fn audited(site: &TestNode, fits: impl Fn(&Value) -> bool) -> Value {
+pub(crate) async fn audited(site: &TestNode, fits: impl Fn(&Value) -> bool) -> Value {
     eventually("the call is in the audit", async || {
         let audit = site.get("/audit").await.json();
         audit["calls"].as_array().unwrap().iter().find(|call| fits(call)).cloned()

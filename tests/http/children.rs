@@ -148,3 +148,65 @@ async fn a_batch_needs_the_scope_add_and_a_parent_the_scope_claim() {
         assert_eq!(status("GET /work/children/b", Value::Null).await, 403);
     }
 }
+
+/// Adds and claims the parent `j` with these fields, and gives it these children. Returns the children.
+async fn children_of(mut parent: Value, items: Value) -> Vec<Value> {
+    let site = TestNode::start().await;
+    site.until_upgraded().await;
+    parent["work_id"] = json!("j");
+    parent["payload"] = json!(1);
+    site.add(parent).await;
+
+    let page = json!({"total": items.as_array().unwrap().len(), "items": items});
+    site.settle("children", &site.claim().await, page).await;
+    let listed = site.get("/work/list?tag=quorate.parent:j").await.json();
+    listed["items"].as_array().unwrap().clone()
+}
+
+fn numbered_tags(prefix: &str, count: usize) -> Value {
+    (0..count).map(|number| (format!("{prefix}{number}"), json!("v"))).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn children_inherit_the_share_and_the_tags_unless_they_set_their_own() {
+    let parent = json!({"share": "ann", "tags": {"customer": "7", "language": "de"}});
+    let own = json!({"payload": 2, "share": "bob", "tags": {"language": "fr", "page": "2"}});
+    let children = children_of(parent, json!([{"payload": 1}, own])).await;
+
+    assert_eq!(children[0]["share"], "ann");
+    assert_eq!(
+        children[0]["tags"],
+        json!({"customer": "7", "language": "de", "quorate.parent": "j"})
+    );
+    assert_eq!(children[1]["share"], "bob");
+    assert_eq!(
+        children[1]["tags"],
+        json!({"customer": "7", "language": "fr", "page": "2", "quorate.parent": "j"})
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn children_do_not_inherit_the_key_the_schedule_the_cost_or_the_trace() {
+    let tags = json!({"customer": "7", "schedule": "nightly", "traceparent": "00-1-2-01",
+        "tracestate": "a=1", "baggage": "b=2", "sentry-trace": "1-2"});
+    let parent = json!({"unique": "k", "cost": 5, "tags": tags});
+    let children = children_of(parent, json!([{"payload": 1}, {"payload": 2, "cost": 3}])).await;
+
+    assert_eq!(children[0].get("share"), None);
+    assert_eq!(children[0]["tags"], json!({"customer": "7", "quorate.parent": "j"}));
+    assert_eq!(children[1]["tags"]["quorate.cost"], "3");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_child_inherits_only_as_many_tags_as_fit_beside_its_own() {
+    let own_counts = [0, 10, 15];
+    let items = own_counts.map(|count| json!({"payload": 1, "tags": numbered_tags("own", count)}));
+    let children = children_of(json!({"tags": numbered_tags("inherited", 16)}), json!(items)).await;
+
+    assert_eq!(children.len(), own_counts.len());
+    for (child, own) in children.iter().zip(own_counts) {
+        let tags = child["tags"].as_object().unwrap();
+        let count = |prefix: &str| tags.keys().filter(|name| name.starts_with(prefix)).count();
+        assert_eq!([count("own"), count("inherited"), count("quorate.parent")], [own, 15 - own, 1]);
+    }
+}

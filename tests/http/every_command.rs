@@ -8,8 +8,8 @@ use std::{collections::BTreeSet, fmt::Debug, sync::Arc};
 use quorate::{
     node::{NotAppliedReason, Unavailable},
     queue::{
-        Action, AddToExistingQueue, CancelByToken, Command, Conditions, LeaseRef, NewJob,
-        QueueRestriction, SetLease, Signal, Token,
+        Action, AddToExistingQueue, ArchivedJob, CancelByToken, Command, Conditions, EraseArchived,
+        JobNumber, LeaseRef, NewJob, Operation, QueueRestriction, SetLease, Signal, Token,
     },
 };
 use serde_json::{Value, json};
@@ -76,14 +76,18 @@ impl EveryCommand {
         }
     }
 
-    /// The commands of the SQS API, of restricted tokens and of older servers.
-    fn direct_commands(&self) -> [Command; 5] {
+    /// The commands of the SQS API, of restricted tokens, of older servers, and of a discard in the archive.
+    fn direct_commands(&self) -> [Command; 6] {
         let (id, token) = &self.leases[2];
         let holding = || LeaseRef { job: id.parse().unwrap(), token: Token(*token) };
         let queue = || self.queue.parse().unwrap();
         let job = NewJob { queue: queue(), ..NewJob::plain(self.queue.parse().unwrap()) };
         let late = LeaseRef { job: job.id.clone(), ..holding() };
         let signal = Signal { job: holding().job, name: "go".parse().unwrap(), value: "1".into() };
+        // No job has this number, so the command erases nothing.
+        let archived =
+            ArchivedJob { number: JobNumber(u64::MAX), id: job.id.clone(), parent: None };
+        let erase = EraseArchived { asked: self.queue.into(), jobs: vec![archived] };
         [
             Command::AddTo(Box::new(AddToExistingQueue {
                 job,
@@ -95,6 +99,10 @@ impl EveryCommand {
             Command::SignalWith { signal: Box::new(signal), digest: 7 },
             QueueRestriction(Arc::new([self.queue.parse().unwrap()].into()))
                 .limit(Command::Start(holding())),
+            Command::Operate(Operation {
+                request_id: format!("{}-erase", self.queue).parse().unwrap(),
+                action: Action::EraseArchived(Box::new(erase)),
+            }),
         ]
     }
 }
@@ -110,7 +118,10 @@ async fn the_script_has_every_command_and_every_writing_route() {
     site.until_upgraded().await;
     let (every, calls) = (EveryCommand::prepare(&site, "q").await, script::calls("{}", &[]));
 
-    let direct = every.direct_commands().map(|it| format!("{it:?}"));
+    let direct = every.direct_commands().map(|command| match command {
+        Command::Operate(operation) => format!("{:?}", operation.action),
+        command => format!("{command:?}"),
+    });
     let named = calls.iter().map(|it| it.commands).chain([NOT_SENT]).flat_map(|it| it.split(' '));
     let named: BTreeSet<_> =
         named.chain(direct.iter().filter_map(|it| it.split(['(', ' ']).next())).collect();

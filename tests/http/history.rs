@@ -28,21 +28,22 @@ pub(crate) async fn archive_in(directory: &TempDir) -> Arc<DiskArchive> {
 }
 
 /// A node with an archive, whose time the test can skip.
-struct ArchiveFixture {
-    site: TestNode,
-    clock: Arc<SkippingClock>,
-    archive: Arc<DiskArchive>,
+pub(crate) struct ArchiveFixture {
+    pub(crate) site: TestNode,
+    pub(crate) clock: Arc<SkippingClock>,
+    pub(crate) archive: Arc<DiskArchive>,
     _directory: TempDir,
 }
 
 impl ArchiveFixture {
-    async fn start() -> Self {
+    pub(crate) async fn start() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let archive = archive_in(&directory).await;
         let clock = SkippingClock::start();
         let setup = Setup { archive: archive.clone(), clock: clock.clone(), ..Setup::default() };
         let site = setup.start().await;
         site.until_ready().await;
+        site.until_upgraded().await;
         // Failed jobs then move to the archive with the others.
         let limited = site.send("PUT", "/dead-letters", &[], br#"{"max_jobs":0}"#).await;
         assert_eq!(limited.status, 200);
@@ -61,7 +62,7 @@ impl ArchiveFixture {
     }
 
     /// Skips the retention of finished jobs, until the archive has this many jobs.
-    async fn archive_all(&self, jobs: u64) {
+    pub(crate) async fn archive_all(&self, jobs: u64) {
         self.clock.skip(RETENTION_MS);
         let archived = async {
             while self.archive.status().jobs < jobs {

@@ -34,7 +34,7 @@ fn outcome(response: &Value) -> String {
 }
 
 /// Sends a piece until it is stored. On a busy machine, a disk may miss its deadline.
-async fn store(site: &TestNode, work: &Value, offset: usize, text: &str) {
+pub(crate) async fn store(site: &TestNode, work: &Value, offset: usize, text: &str) {
     eventually("a piece is stored", async || write(site, work, offset, text).await == "stored")
         .await;
 }
@@ -178,8 +178,10 @@ async fn output_outlasts_its_job_until_the_id_is_used_again() {
     let site = single(Setup { clock: clock.clone(), ..Setup::default() }).await;
     let old = held(&site, "j").await;
     store(&site, &old, 0, "old").await;
-    site.settle("fail", &old, json!({"retry": false})).await;
-    site.call("/work/discard", json!({"work_id": "j"})).await;
+    site.settle("complete", &old, json!({})).await;
+    clock.skip(3_601_000);
+    site.add(json!({"queue": "tick", "delay_ms": "300d"})).await;
+    site.job_when("j", "tombstone", json!(true)).await;
     assert_eq!(texts(&read(&site, "j").await), ["old"]);
     let is_forgotten = async || {
         clock.skip(86_400_000);

@@ -103,6 +103,7 @@ const ROUTES: &[&str] = &[
     "POST /admin/config",
     "POST /admin/reload",
     "POST /admin/snapshot",
+    "POST /admin/compact",
     "GET /admin/backup",
     "POST /admin/backup/confirm",
 ];

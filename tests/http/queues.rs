@@ -196,7 +196,7 @@ async fn a_put_of_a_bad_or_unknown_field_is_refused_by_name_and_makes_no_queue()
         (json!({"max_attempts": 1001}), "max_attempts"),
         (json!({"max_leased": -1}), "max_leased"),
         (json!({"rate_per_second": 0}), "rate_per_second"),
-        (json!({"rate_per_second": 1_000_001}), "rate_per_second"),
+        (json!({"rate_per_second": 1_000_000_001}), "rate_per_second"),
         (json!({"rate_per_second": "5"}), "rate_per_second"),
         (json!({"jobs": 1}), "jobs"),
         (json!({"max_job": 1}), "max_job"),

@@ -176,6 +176,7 @@ async fn answers_are_what_the_document_says() {
         ask(&format!("GET {path}"), path, "").await;
     }
     ask("POST /admin/snapshot", "/admin/snapshot", "").await;
+    ask("POST /admin/compact", "/admin/compact", "").await;
     ask("POST /admin/backup/confirm", "/admin/backup/confirm", "").await;
     ask("GET /admin/config", "/admin/config", "").await;
 }

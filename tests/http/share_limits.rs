@@ -81,8 +81,7 @@ async fn each_share_starts_at_most_its_rate_in_a_period() {
     let site = start(settings, &["a1", "a2", "b1", "n1", "n2"]).await;
     let held = starts(&site, &["a1", "b1", "n1", "n2"]).await;
     let (subcode, text) = why(&site, "a2").await;
-    let said =
-        "share a has started as many jobs as the limit `share_rate` allows; more can start in ";
+    let said = "share a has used up its `share_rate`; more can start in ";
     assert!(subcode == "share_rate" && text.starts_with(said), "{subcode} {text}");
     assert!(text.ends_with(", or after `queue resume q --share a`"), "{text}");
 
@@ -189,7 +188,7 @@ async fn settings_are_shown_while_they_are_set() {
 
     for (path, body, field) in [
         ("/queues/q/pause", json!({"share": "a"}), "for_ms"),
-        ("/queues/q/pause", json!({"for_ms": "1h"}), "for_ms"),
+        ("/queues/q/pause", json!({"for_ms": 0}), "for_ms"),
         ("/queues/q/pause", json!({"share": "a", "for_ms": 0}), "for_ms"),
         ("/queues/q/pause", json!({"share": "a", "for_ms": 1_u64 << 50}), "for_ms"),
         ("/queues/q/pause", json!({"share": "", "for_ms": 1}), "share"),
