@@ -13,6 +13,8 @@
 //! ```
 //!
 //! A refunded grant doesn't count, but it may have begun the period of other grants.
+//!
+//! Since log version 10, the period slides: no `rate` + 1 grants may fall within one period, wherever it begins.
 
 use serde::{Deserialize, Serialize};
 
@@ -38,6 +40,9 @@ pub struct ShareRecord {
     pub rate: usize,
     /// The queue's `share_rate_period_ms`.
     pub period_ms: u64,
+    /// Whether log version 10 was in force before the first grant.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_sliding: bool,
     /// The grants, in the order of their tokens.
     pub grants: Vec<ShareGrant>,
     /// How many grants workers got that the cluster doesn't list.
@@ -99,6 +104,9 @@ impl ShareLimitChecker {
         }
         self.judge_leases(share);
         self.judge_periods(share);
+        if share.is_sliding {
+            self.judge_sliding_periods(share);
+        }
         self.count_full_periods(share);
         self.judge_pauses(share);
     }
@@ -139,6 +147,23 @@ impl ShareLimitChecker {
             if periods.is_empty() {
                 let (token, early) = (grant.token, free_ms.saturating_sub(grant.claimed_ms));
                 let sentence = format!("token {token} came {early} ms before a full period ended");
+                return self.violate(share, &sentence);
+            }
+        }
+    }
+
+    fn judge_sliding_periods(&mut self, share: &ShareRecord) {
+        let counted: Vec<&ShareGrant> =
+            share.grants.iter().filter(|grant| !grant.is_refunded).collect();
+        for (first, excess) in counted.iter().zip(counted.iter().skip(share.rate)) {
+            let free_ms = first.asked_ms + share.period_ms;
+            if excess.claimed_ms + ROUNDING_MS < free_ms {
+                let sentence = format!(
+                    "token {} came {} ms before token {} stopped counting towards the rate",
+                    excess.token,
+                    free_ms - excess.claimed_ms,
+                    first.token
+                );
                 return self.violate(share, &sentence);
             }
         }

@@ -19,7 +19,7 @@ use crate::conditions::{DISK_FULL, MEMORY_FULL};
 pub(super) const SHORT_RESULT_BYTES: usize = 256;
 
 /// The kinds of commands that clients submit, as [`kind`] names them. Claims go another way, and have their own checkers.
-pub const COMMANDS: [&str; 64] = [
+pub const COMMANDS: [&str; 68] = [
     "`add`",
     "`add` with conditions",
     "`start`",
@@ -84,6 +84,10 @@ pub const COMMANDS: [&str; 64] = [
     "a parent's children",
     "a batch's children",
     "`proceed`",
+    "a worker's pause of a queue",
+    "`set-queue` with a period",
+    "`pause` for a time",
+    "`discard` in the archive",
 ];
 
 /// The response to one attempt.
@@ -140,6 +144,7 @@ fn may_be_limited(command: &Command) -> bool {
         | Command::Release(_)
         | Command::ReleaseWith(_)
         | Command::PauseShare(_)
+        | Command::PauseQueue(_)
         | Command::SetLease(_)
         | Command::CancelLate(_)
         | Command::Save(_)
@@ -171,6 +176,7 @@ fn must_pass(command: &Command) -> bool {
         | Command::Release(_)
         | Command::ReleaseWith(_)
         | Command::PauseShare(_)
+        | Command::PauseQueue(_)
         | Command::SetLease(_)
         | Command::CancelLate(_)
         | Command::Cancel(_) => true,
@@ -178,6 +184,7 @@ fn must_pass(command: &Command) -> bool {
             Action::PurgeQueue(_)
             | Action::DiscardJob(_)
             | Action::DiscardJobs(_)
+            | Action::EraseArchived(_)
             | Action::DeleteSchedule(_) => true,
             Action::OnJobs(on) => matches!(on.action, BulkAction::Cancel | BulkAction::Discard),
             _ => false,
@@ -199,6 +206,7 @@ fn kind(command: &Command) -> &'static str {
         Command::AddUnique(_) => "`add` with `unique`",
         Command::CompleteUnique(_) => "`complete` with `unique`",
         Command::PauseShare(_) => "a worker's pause of a share",
+        Command::PauseQueue(_) => "a worker's pause of a queue",
         Command::AddTo(_) => "an add to a queue that must exist",
         Command::SetLease(_) => "a new end of a lease",
         Command::CancelLate(_) => "a late cancel",
@@ -248,12 +256,15 @@ fn kind_of_action(action: &Action) -> &'static str {
         Action::PauseQueue { .. } => "`pause`",
         Action::CreateProvisionalQueue(_) => "a provisional queue",
         Action::ConfigureQueue(_) => "`set-queue` with limits of shares",
+        Action::ConfigureQueueWithPeriod(..) => "`set-queue` with a period",
+        Action::PauseQueueFor { .. } => "`pause` for a time",
         Action::PauseShare { .. } => "`pause` of a share",
         Action::PurgeQueue(_) => "`purge`",
         Action::DeleteQueue(_) => "`delete-queue`",
         Action::DrainWorker { .. } => "`drain`",
         Action::DiscardJob(_) => "`discard`",
         Action::DiscardJobs(_) => "`discard` of a queue",
+        Action::EraseArchived(_) => "`discard` in the archive",
         Action::BoundDeadLetters(_) => "`dead-letters`",
         Action::SetRetention(_) => "`retention`",
         Action::ChangeJob(_) => "`change`",

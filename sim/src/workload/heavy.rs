@@ -92,6 +92,7 @@ impl Client {
             12 => self.end_or_retry().await,
             13 => self.schedule(TextLengthMode::Mixed).await,
             14 => self.administer().await,
+            15 => self.erase().await,
             _ => {}
         }
     }

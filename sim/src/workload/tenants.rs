@@ -1,13 +1,13 @@
-//! Unique jobs and the limits of shares, in the queue that nobody else takes from. The invariants judge them on every replica,
+//! Unique jobs, costs, rates and pauses, in the queue that nobody else takes from. The invariants judge them on every replica,
 //! also after a snapshot; that a merged add is safe to repeat is checked here.
 
 use std::collections::BTreeSet;
 
 use quorate::queue::{
-    Action, AddToExistingQueue, AddUnique, AddWithConditions, CancelByToken, Command, CommandReply,
-    Complete, CompleteUnique, CompleteWithConditions, Conditions, ConfigureQueue, Fail, JobId,
-    LeaseRef, NewJob, OnDuplicate, Patch, PauseShare, QueueName, ReleaseWithDetails, Retry,
-    SetLease, SetQueue, SetShareLimits, ShareName, UNIQUE_TAG,
+    Action, AddToExistingQueue, AddUnique, AddWithConditions, COST_TAG, CancelByToken, Command,
+    CommandReply, Complete, CompleteUnique, CompleteWithConditions, Conditions, ConfigureQueue,
+    Fail, JobId, LeaseRef, NewJob, OnDuplicate, Patch, PauseShare, QueueName, ReleaseWithDetails,
+    Retry, SetLease, SetQueue, SetShareLimits, ShareName, UNIQUE_TAG,
 };
 use rand::RngExt;
 
@@ -28,6 +28,7 @@ impl Client {
             ..SetQueue::unchanged(queue.clone()).into()
         };
         self.act("limits", Action::ConfigureQueue(Box::new(configure))).await;
+        self.throttle(queue.clone()).await;
         let (jobs, conditions, modes) = self.unique_jobs(3);
         let add = AddWithConditions { jobs, conditions, private: BTreeSet::new() };
         let add = Command::AddUnique(Box::new(AddUnique { add, modes }));
@@ -35,6 +36,10 @@ impl Client {
         for holding in self.claim_unchecked(AGAIN).await {
             let ms = self.rng.random_range(1..1_000);
             _ = self.answer(Command::PauseShare(PauseShare { holding: holding.clone(), ms })).await;
+            if self.rng.random_range(0..3) == 0 {
+                let pause = PauseShare { holding: holding.clone(), ms: ms.div_ceil(10) };
+                _ = self.answer(Command::PauseQueue(pause)).await;
+            }
             if self.rng.random_range(0..3) == 0 {
                 self.fail_or_release(holding, ms).await;
                 continue;
@@ -57,6 +62,19 @@ impl Client {
         let (share, ms) = (self.tenant(), self.rng.random_range(0..2) * 500);
         self.act("pauses", Action::PauseShare { queue, share, ms }).await;
         self.serve_messages().await;
+        if self.rng.random() {
+            let queue = name(AGAIN, QueueName::parse);
+            let ms = self.rng.random_range(1..100);
+            self.act("pauses", Action::PauseQueueFor { queue, ms }).await;
+        }
+    }
+
+    /// Gives the queue a rate with a period.
+    async fn throttle(&mut self, queue: QueueName) {
+        let rate_per_second = Patch::Set(self.rng.random_range(4..40));
+        let set = SetQueue { rate_per_second, ..SetQueue::unchanged(queue) };
+        let period_ms = self.rng.random_range(100..500);
+        self.act("limits", Action::ConfigureQueueWithPeriod(Box::new(set.into()), period_ms)).await;
     }
 
     /// Fails a job, which `replace` may then supersede, or releases it as unstarted, which refunds its share's rate.
@@ -101,6 +119,9 @@ impl Client {
             let id = name(&format!("{}.unique.{}", self.name, self.made), JobId::parse);
             let mut job = new_job(AGAIN, id);
             job.tags.insert(UNIQUE_TAG.to_owned(), self.rng.random_range(0..4).to_string());
+            if self.rng.random_range(0..8) == 0 {
+                job.tags.insert(COST_TAG.to_owned(), "2".to_owned());
+            }
             let conditions = Conditions { share: Some(self.tenant()), ..Conditions::default() };
             (job, conditions, Some(MODES[self.rng.random_range(0..MODES.len())]))
         };

@@ -9,6 +9,8 @@ use super::{SHARES, TrafficConfig, worker::ShareGrantsByToken};
 
 /// The queue's `share_rate_period_ms`.
 pub(super) const PERIOD_MS: u64 = 1_000;
+/// The log version since which that period slides.
+pub(super) const SLIDING_VERSION: u64 = 10;
 /// About how long a share takes for a burst, with its pauses.
 pub(super) const BURST_TAKES: Duration = Duration::from_secs(4);
 
@@ -26,6 +28,7 @@ pub(super) fn burst(number: usize, config: &TrafficConfig) -> Value {
 pub(super) fn records(
     t: u64,
     config: &TrafficConfig,
+    is_sliding: bool,
     mut noted: ShareGrantsByToken,
     jobs: &[Value],
 ) -> Vec<ShareRecord> {
@@ -36,6 +39,7 @@ pub(super) fn records(
         max_leased: config.max_leased,
         rate: config.rate,
         period_ms: PERIOD_MS,
+        is_sliding,
         grants: vec![],
         unlisted: 0,
         unstarted: 0,

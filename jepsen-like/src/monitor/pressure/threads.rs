@@ -77,6 +77,8 @@ pub(crate) struct KeyAndShareTraffic {
     /// What the threads that have ended noted.
     sent: Vec<SentAdd>,
     grants: ShareGrantsByToken,
+    /// Whether the cluster's rates were sliding windows from the start.
+    is_sliding: bool,
 }
 
 /// The state that all threads share.
@@ -109,6 +111,9 @@ impl KeyAndShareTraffic {
         {
             return Ok(None);
         }
+        let version = get(cluster, "/status")?["log_version"]["in_force"].as_u64();
+        let is_sliding = version >= Some(shares::SLIDING_VERSION);
+
         let shared = Arc::new(SharedState {
             config,
             nodes: cluster.nodes.iter().map(|node| node.http).collect(),
@@ -131,7 +136,8 @@ impl KeyAndShareTraffic {
             let work = move |is_over: Arc<AtomicBool>| shared.work(worker, queue, &is_over);
             workers.push(BackgroundThread::start("presser", work)?);
         }
-        Ok(Some(Self { shared, callers, workers, sent: vec![], grants: ShareGrantsByToken::new() }))
+        let grants = ShareGrantsByToken::new();
+        Ok(Some(Self { shared, callers, workers, sent: vec![], grants, is_sliding }))
     }
 
     /// Lets the callers send this many adds in all.
@@ -167,7 +173,8 @@ impl KeyAndShareTraffic {
         }
         self.grants.append(&mut worker.grants);
         let keys = keys::records(recorder.now(), self.sent, &list(cluster, KEYS)?);
-        let shares = shares::records(recorder.now(), config, self.grants, &list(cluster, SHARES)?);
+        let jobs = list(cluster, SHARES)?;
+        let shares = shares::records(recorder.now(), config, self.is_sliding, self.grants, &jobs);
         let records =
             keys.into_iter().map(Record::Key).chain(shares.into_iter().map(Record::Share));
         records.for_each(|record| recorder.watch(|_| Some(record)));

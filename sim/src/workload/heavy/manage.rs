@@ -5,10 +5,11 @@ use std::{collections::BTreeSet, time::Duration};
 use quorate::{
     node::Consistency,
     queue::{
-        Action, AuditRecord, BulkAction, BulkCommand, ChangeJob, Conditions, CreateToken, Filter,
-        JOBS_AT_ONCE, JobChange, JobId, JobNumber, JobState, MissedRunPolicy, OverlapPolicy,
-        Permission, QueueName, Recurrence, ScheduleName, Scope, SecretHash, SetDeadLetterLimits,
-        SetQueue, SetRetention, SetSchedule, State, TokenName, WallMs,
+        Action, ArchivedJob, AuditRecord, BulkAction, BulkCommand, ChangeJob, Conditions,
+        CreateToken, EraseArchived, Filter, JOBS_AT_ONCE, JobChange, JobId, JobNumber, JobState,
+        MissedRunPolicy, OverlapPolicy, Permission, QueueName, Recurrence, ScheduleName, Scope,
+        SecretHash, SetDeadLetterLimits, SetQueue, SetRetention, SetSchedule, State, TokenName,
+        WallMs,
     },
     wire::PAYLOAD_BYTES_MAX,
 };
@@ -65,6 +66,18 @@ impl Client {
                 }
             }
         }
+    }
+
+    /// Discards completed jobs, and erases some of the first jobs as if an archive had them. Those in the state must be skipped.
+    pub(super) async fn erase(&mut self) {
+        self.in_bulk(BulkAction::Discard, JobState::Completed, 2).await;
+
+        let id = name(&self.fresh_name(), JobId::parse);
+        let first: u64 = self.rng.random_range(0..1_000);
+        let job = |number| ArchivedJob { number: JobNumber(number), id: id.clone(), parent: None };
+        let jobs = (first..first + 100).map(job).collect();
+        let erase = EraseArchived { asked: self.fresh_name().into(), jobs };
+        self.try_to(Action::EraseArchived(Box::new(erase))).await;
     }
 
     async fn in_bulk(&mut self, action: BulkAction, state: JobState, limit: usize) {
