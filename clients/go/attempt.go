@@ -155,8 +155,14 @@ func (a *attempt) run() {
 		err = a.workflow.end(err)
 		a.hasReturned.Store(true)
 		p.reports <- struct{}{}
-		<-p.slots
-		a.report(result, err, unstarted)
+		if verdictOf(err).pausesQueue {
+			// The slot must not get another job before the servers know the pause.
+			a.report(result, err, unstarted)
+			<-p.slots
+		} else {
+			<-p.slots
+			a.report(result, err, unstarted)
+		}
 		a.cleanUp()
 		a.output.close()
 		<-p.reports

@@ -4,7 +4,7 @@
 // does so in a database transaction. [Task.Handle] registers the function that a [Worker] runs for each job.
 //
 // Delivery is at-least-once, so handlers must be idempotent. A handler's error retries the job with its backoff;
-// [RetryAfter], [Snooze] and [Refuse] choose otherwise.
+// [RetryAfter], [Snooze], [PauseQueue] and [Refuse] choose otherwise.
 //
 // # Workflows
 //

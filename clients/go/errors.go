@@ -90,20 +90,30 @@ func RetryAfter(err error, delay time.Duration) error { return &Verdict{err: err
 // Snooze returns an error that runs the job, or the step, again after delay, without using an attempt.
 func Snooze(delay time.Duration) error { return &Verdict{delay: &delay, snooze: true} }
 
-// Verdict is the error of [Refuse], [RetryAfter] and [Snooze]. A middleware or a test finds it with [errors.As].
+// PauseQueue is like [Snooze], and also lets no other job of the queue start for that long, up to 24 hours. Return it when
+// a service that all the jobs need is down, or responds with HTTP 429.
+func PauseQueue(pause time.Duration) error {
+	return &Verdict{delay: new(min(pause, 24*time.Hour)), snooze: true, pausesQueue: pause > 0}
+}
+
+// Verdict is the error of [Refuse], [RetryAfter], [Snooze] and [PauseQueue]. A middleware or a test finds it with [errors.As].
 type Verdict struct {
 	err           error
 	delay         *time.Duration
 	final, snooze bool
+	pausesQueue   bool
 }
 
 // IsRefusal reports whether the error came from [Refuse].
 func (v *Verdict) IsRefusal() bool { return v.final }
 
-// IsSnooze reports whether the error came from [Snooze], so that it is no failure.
+// IsSnooze reports whether the error came from [Snooze] or [PauseQueue], so that it is no failure.
 func (v *Verdict) IsSnooze() bool { return v.snooze }
 
-// Delay returns the delay of [RetryAfter] or [Snooze], or else 0.
+// PausesQueue reports whether the error pauses the job's queue.
+func (v *Verdict) PausesQueue() bool { return v.pausesQueue }
+
+// Delay returns the delay of [RetryAfter], [Snooze] or [PauseQueue], or else 0.
 func (v *Verdict) Delay() time.Duration { return *cmp.Or(v.delay, new(time.Duration)) }
 
 func (v *Verdict) Unwrap() error { return v.err }

@@ -41,6 +41,7 @@ type jobSpec struct {
 	DependsOn   []string          `json:"depends_on,omitempty"`
 	Group       string            `json:"group,omitempty"`
 	Share       string            `json:"share,omitempty"`
+	Cost        *int              `json:"cost,omitempty"`
 	Tags        map[string]string `json:"tags,omitempty"`
 	Unique      string            `json:"unique,omitempty"`
 	OnDuplicate OnDuplicate       `json:"on_duplicate,omitempty"`
@@ -89,6 +90,9 @@ func Group(name string) Option { return func(s *jobSpec) { s.Group = name } }
 // Share names the job's tenant. Tenants take turns, and a queue can limit each of them.
 func Share(name string) Option { return func(s *jobSpec) { s.Share = name } }
 
+// Cost sets how much each start of the job counts towards the rates of its queue and its share. Default: 1.
+func Cost(cost int) Option { return func(s *jobSpec) { s.Cost = &cost } }
+
 // Tags adds tags, by which you can find the job.
 func Tags(tags map[string]string) Option {
 	return func(s *jobSpec) {
@@ -107,7 +111,7 @@ const (
 	Skip OnDuplicate = "skip"
 	// Follow merges only into a job that hasn't started.
 	Follow OnDuplicate = "follow"
-	// Replace is like Follow, and gives the existing job the new arguments and delay.
+	// Replace is like Follow, and gives the existing job the new arguments, cost and delay.
 	Replace OnDuplicate = "replace"
 )
 
@@ -127,6 +131,17 @@ func textBytes(text string) int {
 	return len(string([]rune(text)))
 }
 
+// optionTags returns the number of tags in which the servers store the job's options.
+func (s *jobSpec) optionTags() (count int) {
+	if s.Unique != "" {
+		count++
+	}
+	if s.Cost != nil {
+		count++
+	}
+	return count
+}
+
 // fitTraceTags shortens or drops the trace tags for which a server would reject the job. It leaves slots for reserved tags.
 func (s *jobSpec) fitTraceTags(reserved int) {
 	names := []string{"traceparent", "sentry-trace", "tracestate", "baggage"} // The most important come first.
@@ -134,9 +149,7 @@ func (s *jobSpec) fitTraceTags(reserved int) {
 	if !slices.ContainsFunc(names, func(name string) bool { _, has := given[name]; return has }) {
 		return
 	}
-	if s.Unique != "" {
-		reserved++
-	}
+	reserved += s.optionTags()
 	s.Tags = maps.Clone(given)
 	maps.DeleteFunc(s.Tags, func(name, _ string) bool { return slices.Contains(names, name) })
 	for _, name := range names {
@@ -178,14 +191,11 @@ func isTooDeep(payload []byte) bool {
 // cases of clients/conformance/jobs.txt.
 func (s *jobSpec) validate() error {
 	isKey := func(key string) bool { return textBytes(key) <= 4096 && keyPattern.MatchString(key) }
-	tags, hasLongTag := len(s.Tags), false
+	tags, hasLongTag := len(s.Tags)+s.optionTags(), false
 	for key, value := range s.Tags {
 		hasLongTag = hasLongTag || textBytes(key) > tagBytesMax || textBytes(value) > tagBytesMax && (key != "unique" || textBytes(value) > 4096)
 	}
 	_, hasUniqueTag := s.Tags["unique"]
-	if s.Unique != "" {
-		tags++
-	}
 	delay := max(s.Delay, s.RunAt-time.Now().UnixMilli())
 	for _, rule := range []struct {
 		isBroken bool
@@ -201,13 +211,14 @@ func (s *jobSpec) validate() error {
 		{s.Unique != "" && hasUniqueTag, `Unique can't be combined with the tag "unique"`},
 		{s.Priority != nil && (*s.Priority < 0 || *s.Priority > 100), "Priority must be from 0 to 100"},
 		{s.MaxAttempts != nil && (*s.MaxAttempts < 1 || *s.MaxAttempts > 1000), "MaxAttempts must be from 1 to 1000"},
+		{s.Cost != nil && (*s.Cost < 1 || *s.Cost > 1e9), "Cost must be from 1 to 1000000000"},
 		{s.Lease != 0 && (s.Lease < 100 || s.Lease > millis(12*time.Hour)), "Lease must be from 100ms to 12h"},
 		{s.Timeout != 0 && s.Timeout < 100, "Timeout must be at least 100ms"},
 		{s.ExpiresIn != 0 && s.ExpiresIn <= delay, "ExpiresIn counts from the add, so it must end after Delay or RunAt"},
 		{len(s.DependsOn) > 1000 || slices.ContainsFunc(s.DependsOn, func(id string) bool { return !idPattern.MatchString(id) }),
 			"DependsOn must have at most 1000 ids of jobs"},
 		{!isKey(s.Group) || !isKey(s.Share), "Group and Share must have at most 4096 bytes, without control characters"},
-		{tags > tagsMax || hasLongTag, "Tags must have at most 16 keys and values of at most 256 bytes, and Unique uses one of them"},
+		{tags > tagsMax || hasLongTag, "Tags must have at most 16 keys and values of at most 256 bytes, and Unique and Cost each use one of them"},
 		{textBytes(s.Unique) > 4096, "UniqueKey must have at most 4096 bytes"},
 		{s.Unique != "" && len(s.DependsOn) > 0, "Unique can't be combined with DependsOn"},
 		{!slices.Contains([]OnDuplicate{"", Skip, Follow, Replace}, s.OnDuplicate), "OnDuplicate must be Skip, Follow or Replace"},

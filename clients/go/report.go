@@ -41,7 +41,11 @@ func (a *attempt) report(result encodedResult, err error, unstarted fields) {
 	case err == nil:
 		a.complete(result.data, result.omitted)
 	case verdict.snooze:
-		a.settle("release", fields{"delay_ms": millis(*verdict.delay)}, nil)
+		body := fields{"delay_ms": millis(*verdict.delay)}
+		if verdict.pausesQueue {
+			body["pause_queue_ms"] = max(millis(*verdict.delay), 1)
+		}
+		a.settle("release", body, nil)
 	case context.Cause(a.ctx) == ErrShutdown && !verdict.final && a.job.MaxAttempts > 1:
 		a.settle("release", fields{"reason": reasonStopping}, nil)
 	default:

@@ -78,6 +78,8 @@ type retry struct {
 	reason string
 	// isSnooze means that the time isn't saved, so the job must not resume earlier.
 	isSnooze bool
+	// pausesQueue means that the job's queue is paused until the same time.
+	pausesQueue bool
 }
 
 type stepKey struct{}

@@ -198,7 +198,8 @@ func (c *call) onError(err error, last savedError, attempts int) (savedError, er
 		verdict = *found
 	}
 	if verdict.snooze {
-		if err := c.backOff(retry{at: time.Now().Add(*verdict.delay), reason: "snoozed", isSnooze: true}); err != nil || !c.holds(c.isOver) {
+		snooze := retry{at: time.Now().Add(*verdict.delay), reason: "snoozed", isSnooze: true, pausesQueue: verdict.pausesQueue}
+		if err := c.backOff(snooze); err != nil || !c.holds(c.isOver) {
 			return last, err
 		}
 		return last, ErrSuspended

@@ -253,6 +253,13 @@ func (r *run) release() error {
 	if next := cmp.Or(r.lastSnooze(), r.nextRetry()); next != nil && (next.isSnooze || r.heldBack == 0 && r.openWait == nil) {
 		body = fields{"reason": next.reason, "delay_ms": millis(time.Until(next.at))}
 	}
+	var pause int64
+	for _, other := range r.retries {
+		if other.pausesQueue {
+			pause = max(pause, millis(time.Until(other.at)), 1)
+			body["pause_queue_ms"] = pause
+		}
+	}
 	r.mu.Unlock()
 	return r.sendRelease(body)
 }

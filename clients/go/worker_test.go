@@ -274,3 +274,27 @@ func TestResultWaitsForTheRelay(t *testing.T) {
 	time.AfterFunc(300*time.Millisecond, func() { _, _ = task.Add(ctx, client, nil, quorate.ID("late")) })
 	equal(t, must(task.Added(client, "late").Result(ctx)), 7)
 }
+
+func TestHandlerOrStepPausesItsQueue(t *testing.T) {
+	for _, where := range []string{"handler", "step"} {
+		t.Run(where, func(t *testing.T) {
+			ctx, client := setUp(t)
+			pause := func(context.Context) error { return quorate.PauseQueue(time.Hour) }
+			task := work(t, client, quorate.WorkerConfig{}, func(ctx context.Context, job *quorate.Job[string]) (any, error) {
+				equal(t, job.Tags["quorate.cost"], "7")
+				if job.Args == "step" {
+					return nil, quorate.Exec(ctx, "call", pause)
+				}
+				return nil, pause(ctx)
+			})
+			must(task.Add(ctx, client, where, quorate.Cost(7)))
+			eventually(t, "the queue is paused", func() bool {
+				var queue struct {
+					PausedUntil int64 `json:"paused_until_ms"`
+				}
+				must(0, client.Do(ctx, http.MethodGet, "/queues/default", nil, &queue))
+				return time.Until(time.UnixMilli(queue.PausedUntil)) > 50*time.Minute
+			})
+		})
+	}
+}

@@ -29,3 +29,38 @@ def test_queues_are_shown_configured_and_paused(client):
 def test_a_queue_can_be_paused_before_its_first_job(client):
     client.pause_queue("unused")
     assert client.queue("unused").paused
+
+
+def test_costs_count_towards_a_rate_with_a_period(client):
+    settings = client.set_queue("costly", rate=10, rate_period=3600).settings
+    assert (settings["rate"], settings["rate_period"]) == (10, 3600)
+    with pytest.raises(quorate.InvalidArgument, match="cost"):
+        client.add(queue="costly", cost=11)
+    client.add_all(range(3), queue="costly", cost=4)
+    assert [it.job.tags for it in client.claim("costly", max=3)] == [{"quorate.cost": "4"}] * 2
+
+
+def test_settings_with_a_rate_can_be_set_again(client):
+    settings = client.set_queue("copied", rate_per_second=5).settings
+    assert client.set_queue("copy", **settings).settings == settings
+
+
+def test_a_queue_is_paused_for_a_time(client):
+    client.add(queue="timed")
+    client.pause_queue("timed", 600)
+    assert (client.queue("timed").paused, client.claim("timed")) == (False, [])
+    assert client.queue("timed").paused_until is not None
+    client.resume_queue("timed")
+    assert client.queue("timed").paused_until is None
+
+
+def test_a_discard_goes_to_the_end_and_names_unsearched_archives(client, monkeypatch):
+    pages = iter([{"count": 2, "next": "c1-2"}, {"count": 0, "next": "a1-1", "unsearched": ["n3"]}, {"count": 1, "next": None}])
+
+    async def request(*_):
+        return next(pages)
+
+    monkeypatch.setattr(quorate.AsyncClient, "_request", request)
+    with pytest.raises(quorate.ApiError, match="n3") as raised:
+        client.discard_all(share="acme", state="completed")
+    assert raised.value.details == {"count": 3, "unsearched": ["n3"]}

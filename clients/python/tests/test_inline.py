@@ -16,6 +16,7 @@ VALUES = {
     "type": ["t" * 64, "t" * 65],
     "priority": [0, 100, -1, 101, 1.5, 2.0, True, "1", None],
     "share": ["a@example.org", "", "a\n", "ä" * 2049, 7],
+    "cost": [0, 1, 10**9, 10**9 + 1, 1.5, "1"],
     "group": ["a b", ""],
     "delay": [-1, 1e12, "1"],
     "run_at": [datetime(2040, 1, 1), datetime(1960, 1, 1, tzinfo=UTC)],
@@ -40,6 +41,7 @@ PAIRS = [
     *({"delay": 60, "expires_in": it} for it in (59, 60, 61)),
     *({"run_at": datetime(year, 1, 1, tzinfo=UTC), "expires_in": 60} for year in (2020, 2090)),
     {"unique": "a", "tags": TAGS},
+    {"cost": 2, "tags": TAGS},
     {"unique": "b", "tags": {"unique": "c"}},
     {"unique": "d", "tags": {"unique": "d"}},
 ]
@@ -256,3 +258,18 @@ def test_jobs_and_steps_have_the_default_attempts_of_a_server():
         with app.inline(), pytest.raises(error):
             task.add()
         assert len(calls) == 25
+
+
+def test_children_inherit_the_share_and_tags_but_not_the_cost(app):
+    child = app.task(type="child")(lambda: None)
+
+    @app.task(workflow=True, share="acme", cost=9, unique="k", tags={"plan": "free", "region": "eu"})
+    def parent():
+        quorate.current_job().gather("all", [child.job(), child.options(share="own", cost=2, tags={"plan": "paid"}).job()])
+
+    with app.inline() as jobs:
+        parent.options(id="p").add()
+    assert [(it.share, it.tags) for it in jobs[1:]] == [
+        ("acme", {"plan": "free", "region": "eu", "quorate.parent": "p"}),
+        ("own", {"plan": "paid", "region": "eu", "quorate.parent": "p", "quorate.cost": "2"}),
+    ]

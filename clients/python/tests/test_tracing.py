@@ -30,12 +30,12 @@ def test_trace_tags_that_do_not_fit_are_dropped(server):
         assert set(app.client.get(task.options(tags=own, unique=unique).add().id).tags) == {*own, *kept}
 
 
-def test_inherited_tags_lack_unique_and_schedule(server):
+def test_inherited_tags_lack_unique_schedule_and_cost(server):
     app = quorate.App(server.address)
     app.tags(lambda: job.job.tags if (job := quorate.current_job()) else {})
     task = app.task(queue="inherited", type="send")(lambda: task.job()["tags"])
     with running(app.worker()):
-        assert task.options(unique="k", tags={"schedule": "nightly", "user": "ann"}).add().result(60) == {"user": "ann"}
+        assert task.options(unique="k", cost=5, tags={"schedule": "nightly", "user": "ann"}).add().result(60) == {"user": "ann"}
 
 
 def test_one_trace_has_the_add_and_all_attempts(server):

@@ -23,7 +23,7 @@ import type { CallOrigin } from "./platform/platform.js";
 import { retryFields } from "./retries.js";
 import { roundingOf } from "./rounded-integers.js";
 import type { ScheduleOptions } from "./schedules.js";
-import { ordinaryTags, PARENT_TAG, TAGS_MAX } from "./tags.js";
+import { COST_TAG, ordinaryTags, PARENT_TAG, TAGS_MAX } from "./tags.js";
 import { setSchedules, type TaskSchedule } from "./task-schedules.js";
 import type { Tracer } from "./tracer.js";
 import { problemOf } from "./validation.js";
@@ -153,13 +153,13 @@ export class App {
       if (change !== undefined) throw new TypeError(`${type}: input${change}, which JSON doesn't preserve. Pass plain JSON`);
       const tags = Object.assign({}, ...traced) as Record<string, string>;
       // The servers set these, and they describe only the job that has them.
-      for (const key of ["unique", "schedule", PARENT_TAG]) {
+      for (const key of ["unique", "schedule", PARENT_TAG, COST_TAG]) {
         if (key in tags && tags[key] === currentJob()?.job.tags[key]) Reflect.deleteProperty(tags, key);
       }
       Object.assign(tags, common.tags, more.tags);
       // A job that passes its tags on must not change the input of the next one.
       Reflect.deleteProperty(tags, NO_INPUT);
-      const limit = (more.unique ?? common.unique) ? tagsMax - 1 : tagsMax;
+      const limit = tagsMax - ((more.unique ?? common.unique) ? 1 : 0) - ((more.cost ?? common.cost) ? 1 : 0);
       const isMarked = input === undefined && isInputRead && ordinaryTags(tags).length < limit;
       if (isMarked) tags[NO_INPUT] = "undefined";
       // An option that is `undefined` isn't given, so the task's own holds.

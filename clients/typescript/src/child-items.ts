@@ -5,7 +5,7 @@ import { platform } from "#platform";
 import { ApiError } from "./errors.js";
 import { withOptionNames } from "./field-names.js";
 import { asSent, type JobOptions, type NewJob, type RawJob } from "./jobs.js";
-import { fittedTags, ordinaryTags, PARENT_TAG, TAGS_MAX } from "./tags.js";
+import { fittedTags, ordinaryTags, PARENT_TAG, tagsMaxOf } from "./tags.js";
 import type { Tracer } from "./tracer.js";
 import { sortedJson } from "./unique.js";
 
@@ -75,8 +75,9 @@ export class ChildItems {
     this.#tracer?.tag?.(item);
     if (item["tags"] != null) {
       const tags = { ...item["tags"], [PARENT_TAG]: undefined };
-      if (ordinaryTags(tags).length >= TAGS_MAX) throw new TypeError(`item ${this.total} (${type}) is a child job, so it can have at most ${TAGS_MAX - 1} tags`);
-      item["tags"] = fittedTags(tags, true);
+      const tagsMax = tagsMaxOf(item) - 1;
+      if (ordinaryTags(tags).length > tagsMax) throw new TypeError(`item ${this.total} (${type}) is a child job, so it can have at most ${tagsMax} tags`);
+      item["tags"] = fittedTags(tags, tagsMax);
     }
     if (this.total === 0) this.queue = options.queue;
     this.#items.push(JSON.stringify(item));

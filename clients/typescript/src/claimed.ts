@@ -16,7 +16,8 @@ import {
 import { asItems, jobOf, type Job, type Json, type NewJob, type RawJob, type State } from "./jobs.js";
 import { fieldsOf, type WarningHandler } from "./logs.js";
 import { checkOptions } from "./option-names.js";
-import { checkedNumber, checkedJson, sharePauseOf } from "./options.js";
+import { checkedNumber, checkedJson } from "./options.js";
+import { pauseFields, type PauseFields } from "./pauses.js";
 import { bytesOf } from "./output-buffer.js";
 import { encodeResult, omissionMessage, omittedDependency, type EncodedResult } from "./results.js";
 import type { Message, Stored } from "./saved.js";
@@ -105,8 +106,8 @@ export class Claimed {
   failedWith: string | undefined;
   /** Called when the job is lost. For `Worker`. */
   onLose: (() => void) | undefined;
-  /** Called for a call that pauses the job's share. For `Worker`. */
-  onPause: ((call: Promise<unknown>) => void) | undefined;
+  /** Called for a call that may pause the job's share or queue. For `Worker`. */
+  onPause: ((call: Promise<unknown>, fields: PauseFields) => void) | undefined;
   /** Called when a server has accepted a failure after which no attempt follows. For `Worker`. */
   onFinalFailure: ((job: Claimed, error: unknown) => void) | undefined;
   /** Aborted when its worker stops. For `Worker`. */
@@ -320,10 +321,10 @@ export class Claimed {
     }
   }
 
-  /** Ends the attempt. The job is tried again after its backoff or `retryInMs`, unless `retry` is false. It can pause its share. */
+  /** Ends the attempt. The job is tried again after its backoff or `retryInMs`, unless `retry` is false. It can pause its share or queue. */
   async fail(error: string, how: Omit<Failure, "error"> = {}): Promise<void> {
     // A worker passes a whole `Failure`.
-    if (!("thrown" in (Object(how) as object))) checkOptions(how, { retry: "boolean", retryInMs: "any", pauseShareMs: "any" }, "fail", this.#client.warn);
+    if (!("thrown" in (Object(how) as object))) checkOptions(how, { retry: "boolean", retryInMs: "any", pauseShareMs: "any", pauseQueueMs: "any" }, "fail", this.#client.warn);
     if (this.#interruption) throw this.#interruption;
     if (this.#workflow) await this.#workflow.finish(false);
     const failure = { ...how, error };
@@ -355,14 +356,14 @@ export class Claimed {
     return jobs;
   }
 
-  /** Requeues the job, to run again after `delayMs`. The attempt does not count. It can pause its share. */
+  /** Requeues the job, to run again after `delayMs`. The attempt does not count. It can pause its share or queue. */
   async release(delayMs = 0, options: ReleaseOptions = {}): Promise<void> {
-    checkOptions(options, { pauseShareMs: "any", reason: "any", unstarted: "boolean" }, "release", this.#client.warn);
-    const { pauseShareMs, reason, unstarted } = options;
+    checkOptions(options, { pauseShareMs: "any", pauseQueueMs: "any", reason: "any", unstarted: "boolean" }, "release", this.#client.warn);
+    const { reason, unstarted } = options;
     if (this.#interruption) throw this.#interruption;
     const body = {
       delay_ms: checkedNumber("delayMs", delayMs),
-      pause_share_ms: sharePauseOf(pauseShareMs),
+      ...pauseFields(options),
       ...(reason && { reason: this.#client.masked(reason).toWellFormed() }),
       ...(unstarted && { unstarted }),
     };
@@ -538,7 +539,7 @@ export class Claimed {
       runMaxMs: Number(this.job.raw["run_max_ms"] ?? Infinity),
       call: (method, path, body) => {
         const call = this.#client.call(method, path, body, { throwsShortage: true });
-        if (body?.["pause_share_ms"] !== undefined) this.onPause?.(call);
+        if (body) this.onPause?.(call, body);
         return call as Promise<Record<string, unknown>>;
       },
       isHeld: () => this.isHeld,
@@ -608,12 +609,12 @@ export class Claimed {
 
   /** The body of a call that fails the job. Everybody who may read jobs sees the error, so it must not have the access token. */
   #failure(failure: Failure): Record<string, unknown> {
-    const { error, retry = true, retryInMs, pauseShareMs, forget }: Failure & { forget?: string[] } = this.#workflow?.explain(failure) ?? failure;
+    const { error, retry = true, retryInMs, forget, ...pauses }: Failure & { forget?: string[] } = this.#workflow?.explain(failure) ?? failure;
     const delay = retry && retryInMs !== undefined ? checkedNumber("retryInMs", retryInMs) : undefined;
     const message = typeof error === "string" ? this.#client.masked(error) : error;
     if (this.captures) this.log(message);
     this.captures = false;
-    return { error: message, retry, retry_in_ms: delay, pause_share_ms: sharePauseOf(pauseShareMs), forget };
+    return { error: message, retry, retry_in_ms: delay, ...pauseFields(pauses), forget };
   }
 
   #noteFailure({ error, thrown, retry }: Failure, response: unknown): void {
@@ -627,7 +628,7 @@ export class Claimed {
   async #call(path: string, body: Record<string, unknown>): Promise<unknown> {
     const request = this.#client.call("POST", path, { work_id: this.id, token: this.token, ...body });
     const call = this.#endBy(request).catch(rethrowWithOptionNames);
-    if (body["pause_share_ms"] !== undefined) this.onPause?.(call);
+    this.onPause?.(call, body);
     return call;
   }
 

@@ -393,7 +393,11 @@ export class Client {
     return this.#doToAll(filter, { do: "cancel" }, options);
   }
 
-  /** Deletes the failed jobs that the filter finds, and says how many. */
+  /**
+   * Erases the jobs that the filter finds, and says how many: those that failed, unless it has a `state`. With another `state`, it
+   * also erases archived jobs. If a server's archive couldn't be searched, it erases the rest, and throws an `ApiError` whose
+   * `details` have `unsearched` and `count`. Repeat the call when that server is back.
+   */
   discardAll(filter: JobFilter, options?: BulkOptions): Promise<number> {
     return this.#doToAll(filter, { do: "discard" }, options);
   }
@@ -421,9 +425,11 @@ export class Client {
     return queueOf(await this.#call("PUT", queuePath(name), { ...asSettings(settings), request_id: newId() }));
   }
 
-  /** Pauses a queue, also before its first job. It still accepts jobs, and running jobs go on. */
-  async pauseQueue(name: string): Promise<void> {
-    await this.setQueue(name, { paused: true });
+  /** Pauses a queue, also before its first job. It still accepts jobs, and running jobs go on. With `forMs`, it must exist, and resumes itself. */
+  async pauseQueue(name: string, options: { forMs?: number } = {}): Promise<void> {
+    const body = toApiFields(options, { forMs: "for_ms" }, "pauseQueue");
+    if (options.forMs === undefined) await this.setQueue(name, { paused: true });
+    else await this.#call("POST", `${queuePath(name)}/pause`, { ...body, request_id: newId() });
   }
 
   /** Resumes a paused queue. */
@@ -695,6 +701,7 @@ export class Client {
     const names = { dryRun: "dry_run", ...(action["do"] === "retry" && { ignoreDependencies: "ignore_dependencies" }) };
     const body = { ...action, where: asWhere(filter), ...toApiFields(options, names, `${String(action["do"])}All`) };
     let [count, after]: [number, unknown] = [0, undefined];
+    const unsearched = new Set<string>();
     do {
       const response = await this.#call("POST", "/work/bulk", { ...body, after, request_id: newId() });
       count += Number(response["count"]);
@@ -703,8 +710,14 @@ export class Client {
         const error = `The queue is full after ${count} jobs: ${response["stopped"]}.`;
         throw new ApiError({ error, code: "queue_full", retryable: true, applied: "unknown", details: { count } });
       }
+      for (const server of (response["unsearched"] ?? []) as string[]) unsearched.add(server);
       after = response["next"];
     } while (after);
+
+    if (unsearched.size > 0) {
+      const error = `${count} jobs were found, but the archives of ${[...unsearched].join(", ")} couldn't be searched; repeat the call`;
+      throw new ApiError({ error, code: "not_ready", retryable: true, applied: "unknown", details: { count, unsearched: [...unsearched] } });
+    }
     return count;
   }
 

@@ -3,7 +3,7 @@
 import type { ChildCounts, ChildOutcome, Job } from "./jobs.js";
 import { warnOnce } from "./logs.js";
 import { checkOptions } from "./option-names.js";
-import { checkedNumber, sharePauseOf } from "./options.js";
+import { checkedNumber, pauseOf } from "./options.js";
 
 /** Every error of this package. */
 export class QuorateError extends Error {
@@ -120,25 +120,29 @@ export class ChildFailed extends StepFailed {
   }
 }
 
-/** How a job that is requeued holds up the other jobs of its share. */
+/** How a job that is requeued holds up the other jobs of its share or its queue. */
 export interface PauseOptions {
   /** No job of this job's share starts in its queue for that long: up to 24 hours. Nothing is paused with 0, or if the job has no share. */
   pauseShareMs?: number | undefined;
+  /** The same for all jobs of its queue. */
+  pauseQueueMs?: number | undefined;
 }
 
 /** Throw this in a worker's function to have the job tried again after `afterMs`; by its backoff without that. */
 export class Retry extends Error {
   readonly afterMs: number | undefined;
   readonly pauseShareMs?: number | undefined;
+  readonly pauseQueueMs?: number | undefined;
 
   constructor(reason = "", afterMs?: number, options: PauseOptions = {}) {
     super(reason);
     if (afterMs === undefined && (typeof reason === "number" || this.message === "[object Object]")) {
       warnOnce('Retry takes a reason and a delay in milliseconds, as in `new Retry("busy", 60_000)`; using the backoff instead');
     }
-    checkOptions(options, { pauseShareMs: "any" }, "Retry");
+    checkOptions(options, { pauseShareMs: "any", pauseQueueMs: "any" }, "Retry");
     this.afterMs = afterMs === undefined ? undefined : checkedNumber("afterMs", afterMs);
-    this.pauseShareMs = sharePauseOf(options.pauseShareMs);
+    this.pauseShareMs = pauseOf("pauseShareMs", options.pauseShareMs);
+    this.pauseQueueMs = pauseOf("pauseQueueMs", options.pauseQueueMs);
   }
 }
 

@@ -37,7 +37,10 @@ export function failureOf(thrown: unknown): Failure {
   const steps = stepFailuresIn(thrown, false);
   if (steps.length > 0) return { thrown, error: plain(steps.map(lineOf).join("\n")), retry: false };
   if (isFinalError(thrown)) return { thrown, error: plain(thrown.message), retry: false };
-  if (thrown instanceof Retry) return { thrown, error: plain(thrown.message), retryInMs: thrown.afterMs, pauseShareMs: thrown.pauseShareMs };
+  if (thrown instanceof Retry) {
+    const { afterMs, pauseShareMs, pauseQueueMs } = thrown;
+    return { thrown, error: plain(thrown.message), retryInMs: afterMs, pauseShareMs, pauseQueueMs };
+  }
   return { thrown, error: described(thrown) };
 }
 

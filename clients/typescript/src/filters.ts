@@ -28,6 +28,8 @@ export interface JobFilter {
   /** They ended then or later. */
   endedSince?: Date;
   endedBefore?: Date;
+  /** Whether to search the archive too. Only for `list`, `count` and `discardAll`. */
+  archived?: boolean;
 }
 
 /** Jobs that failed with one error, but for numbers and ids. */
@@ -64,6 +66,7 @@ export const FILTER_FIELDS: Record<keyof JobFilter, string> = {
   addedSince: "added_since_ms",
   endedSince: "ended_since_ms",
   endedBefore: "ended_before_ms",
+  archived: "archived",
 };
 
 /** A filter as the HTTP API takes it in a body. Refuses conditions that say nothing: a slip must not mean every job. */

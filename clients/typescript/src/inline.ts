@@ -14,7 +14,7 @@ import { runPrevious, type TaskFunction } from "./inline-deploys.js";
 import { InlineSaved, type InlineInputs } from "./inline-saved.js";
 import { asItems, hasEnded, jobOf, type Job, type JobOptions, type NewJob, type RawJob, type State } from "./jobs.js";
 import type { WarningHandler } from "./logs.js";
-import { ordinaryTags, PARENT_TAG } from "./tags.js";
+import { COST_TAG, inheritedTags, ordinaryTags, PARENT_TAG, tagsMaxOf } from "./tags.js";
 import { tracedSend } from "./tracer.js";
 import { sortedJson } from "./unique.js";
 import { validate } from "./validation.js";
@@ -193,7 +193,7 @@ export class InlineClient extends Client {
     const set = sets.get(name ?? "items") ?? new InlineSet(page);
     sets.set(name ?? "items", set);
     const items = set.missing(page, name !== undefined) as { tags?: object }[];
-    const { fresh } = this.#store(items.map((item) => ({ ...item, work_id: newId(), tags: { ...item.tags, [PARENT_TAG]: id } })));
+    const { fresh } = this.#store(items.map((item) => childOf(parent, item)));
     for (const job of fresh) this.#children.add(job);
     set.jobs.push(...fresh);
     if (name === undefined || !this.#replays) await this.#runAll(fresh);
@@ -215,6 +215,7 @@ export class InlineClient extends Client {
     const added = items.map((item) => {
       const first = this.#jobs.get(item.work_id) ?? jobs.get(item.work_id);
       const job: InlineJob = { ...DEFAULTS, ...item, state: "pending", attempt: 0 };
+      if (typeof job["cost"] === "number") job["tags"] = { ...(job["tags"] as object), [COST_TAG]: String(job["cost"]) };
       if (first === undefined) jobs.set(job.work_id, job);
       else if (contentOf(first) !== contentOf(job)) throw new ApiError({ error: `job ${job.work_id} already exists with different content; use another \`id\``, code: "id_conflict" });
       return new Added(this, item.work_id, first !== undefined);
@@ -319,6 +320,15 @@ export class InlineClient extends Client {
       Promise.resolve(this.#work?.(claimed)).then(resolve, reject);
     }).finally(() => { clearTimeout(timer); });
   }
+}
+
+/** A new child, with its parent's share and tags unless it has its own. */
+function childOf(parent: InlineJob, item: { tags?: object; share?: string }): RawJob {
+  const tags: Record<string, unknown> = { ...item.tags, [PARENT_TAG]: parent.work_id };
+  for (const [key, value] of inheritedTags((parent["tags"] ?? {}) as Record<string, unknown>)) {
+    if (Object.keys(tags).length < tagsMaxOf(item)) tags[key] ??= value;
+  }
+  return copyOf({ ...item, work_id: newId(), share: item.share ?? parent["share"], tags });
 }
 
 /** What a repeated add must match: the job without its trace context, and without what its runs have changed. */

@@ -5,7 +5,7 @@ import type { Json } from "./json.js";
 import { checkedJson, optionsOf, toApiFields } from "./options.js";
 import { retryFields, type Backoff } from "./retries.js";
 import { summaryOf, type ChildCounts, type ChildState, type SavedSummary } from "./saved.js";
-import { fittedTags } from "./tags.js";
+import { fittedTags, tagsMaxOf } from "./tags.js";
 import { keyOf } from "./unique.js";
 
 export type { Backoff, ChildCounts, ChildState, Json };
@@ -66,6 +66,8 @@ export interface JobOptions {
   runMaxMs?: number;
   /** Whose it is: shares take turns, however many jobs each has. */
   share?: string;
+  /** How much each start counts towards the rates of its queue and its share, for example its tokens: 1. */
+  cost?: number;
   /** If this makes the queue: whether only workers that name it get its jobs. */
   private?: boolean;
 }
@@ -137,6 +139,8 @@ export interface Job {
   saved?: SavedSummary;
   /** The name and counts of its latest `call` or `gather`, or the counts of a batch. Only `get` and `wait` return them. */
   children?: ChildCounts & { name: string };
+  /** Whether it comes from the archive, so that it can't be retried or changed. */
+  archived?: boolean;
   /** Everything that the server said, by the names of the HTTP API. */
   raw: RawJob;
 }
@@ -164,6 +168,7 @@ export const JOB_FIELDS: Record<keyof JobOptions, string> = {
   dependsMin: "depends_min",
   runMaxMs: "run_max_ms",
   share: "share",
+  cost: "cost",
   private: "private",
 };
 
@@ -171,7 +176,7 @@ export const JOB_FIELDS: Record<keyof JobOptions, string> = {
 export function asSent(payload: unknown, options: JobOptions): Record<string, unknown> {
   // Every add comes through here, so the usual job makes one object and copies none.
   const { dependsOn, backoff, retryForMs, unique } = options;
-  const tags = options.tags && fittedTags(options.tags, unique);
+  const tags = options.tags && fittedTags(options.tags, tagsMaxOf(options));
   const plain = dependsOn === undefined && tags === options.tags ? options : { ...options, tags, dependsOn: undefined };
   const advice = typeof payload === "string" ? ". Note that add takes (payload, options), without a job name" : "";
   const body = toApiFields(plain, JOB_FIELDS, "a job", advice);

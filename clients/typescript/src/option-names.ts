@@ -38,7 +38,7 @@ const OTHER_NAMES: Record<string, string> = {
   onError: "onfailure onfailed",
   messages: "signals",
   maxLeased: "concurrency globalconcurrency",
-  ratePerSecond: "limiter ratelimit rate",
+  rate: "limiter ratelimit",
 };
 
 /** The values of options that differ from their counterparts. */
@@ -56,7 +56,7 @@ const VALUES: Record<string, string> = {
 /** Advice for options that belong to another call, or that Quorate doesn't need. The first match counts. */
 const ADVICE: Record<string, string> = {
   "connection redis broker brokerurl": "set QUEUE_ADDR, or pass `addresses` to `new App` or `new Client`; a Worker takes that client as `client`",
-  "limiter ratelimit": "limit the queue: `client.setQueue(name, { ratePerSecond })`",
+  "limiter ratelimit": "limit the queue: `client.setQueue(name, { rate, ratePeriodMs })`",
   "defaultjoboptions attempts maxretries": "pass job options to each task: `app.task(name, fn, { maxAttempts: 5 })`",
   "timeout timelimit tasktimelimit": "set `runMaxMs` (milliseconds) on the task or the job",
   "repeat": "pass `cron` or `everyMs` to `app.task` or `client.setSchedule`",

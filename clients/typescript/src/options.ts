@@ -3,8 +3,8 @@
 import { flawOf, isDate } from "./json.js";
 import { unknownOption } from "./option-names.js";
 
-/** The longest pause of a share that a worker may set, ms: 24 hours. */
-const SHARE_PAUSE_MAX = 86_400_000;
+/** The longest pause that a worker may set, ms: 24 hours. */
+const PAUSE_MAX = 86_400_000;
 
 /** Options by their names in the HTTP API, dates in ms. Those that are `undefined` are left out. Throws for one that is wrong. */
 export function toApiFields(options: object, names: Record<string, string>, what: string, advice = ""): Record<string, unknown> {
@@ -40,10 +40,10 @@ export function checkedNumber(name: string, value: unknown, least = 0): number {
   throw new TypeError(`${name} must be a number of at least ${least}, not ${typeof value === "string" ? `"${value}"` : String(value)}`);
 }
 
-/** The pause of a share in whole ms, or `undefined` for none. Throws if it is out of range. */
-export function sharePauseOf(ms: number | undefined): number | undefined {
-  if (ms === undefined || checkedNumber("pauseShareMs", ms) === 0) return undefined;
-  if (ms > SHARE_PAUSE_MAX) throw new TypeError(`pauseShareMs must be at most ${SHARE_PAUSE_MAX} (24 hours), not ${ms}`);
+/** A pause in whole ms, or `undefined` for none. Throws if it is out of range. */
+export function pauseOf(name: string, ms: number | undefined): number | undefined {
+  if (ms === undefined || checkedNumber(name, ms) === 0) return undefined;
+  if (ms > PAUSE_MAX) throw new TypeError(`${name} must be at most ${PAUSE_MAX} (24 hours), not ${ms}`);
   return Math.ceil(ms);
 }
 

@@ -10,7 +10,7 @@ import type { Client } from "./client.js";
 import type { RawJob } from "./jobs.js";
 import { CLIENT_VERSION } from "./platform/platform.js";
 import { masked } from "./secrets.js";
-import { fittedList, fittedTags, TRACE_TAGS } from "./tags.js";
+import { fittedList, fittedTags, tagsMaxOf, TRACE_TAGS } from "./tags.js";
 import type { Tracer } from "./tracer.js";
 
 /** The key that `suppressTracing` of `@opentelemetry/core` sets. */
@@ -130,7 +130,7 @@ function addTraceTags(jobs: RawJob[], traced: Context): void {
     diag.warn("quorate: trace context can't be injected", error);
   }
   const tags = Object.fromEntries(Object.entries(carrier).filter(([key]) => TRACE_TAGS.includes(key)));
-  if (Object.keys(tags).length > 0) for (const job of jobs) job["tags"] = fittedTags(withTrace((job["tags"] ?? {}) as Tags, tags), job["unique"]);
+  if (Object.keys(tags).length > 0) for (const job of jobs) job["tags"] = fittedTags(withTrace((job["tags"] ?? {}) as Tags, tags), tagsMaxOf(job));
 }
 
 /** A job's tags with this trace context. The caller's own trace tags win, unless they only repeat those of the running job. */

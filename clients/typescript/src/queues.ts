@@ -11,7 +11,11 @@ export interface QueueSettings {
   maxBytes?: number | null;
   /** How many jobs may run at once, on all workers together. */
   maxLeased?: number | null;
-  /** How many jobs may start per second. */
+  /** How much the jobs that start within any `ratePeriodMs` may cost. A job's default cost is 1. */
+  rate?: number | null;
+  /** The period of `rate`, which it requires: 1,000. */
+  ratePeriodMs?: number | null;
+  /** The same as `rate` without a period. */
   ratePerSecond?: number | null;
   /** The default `leaseMs` of its jobs. */
   defaultLeaseMs?: number | null;
@@ -27,7 +31,7 @@ export interface QueueSettings {
   reserveAfterMs?: number | null;
   /** How many jobs of each share may run at once. */
   shareMaxLeased?: number | null;
-  /** How many jobs of each share may start per period. */
+  /** Like `rate`, for each share. */
   shareRate?: number | null;
   /** The period of `shareRate`: 1,000. */
   shareRatePeriodMs?: number | null;
@@ -40,7 +44,10 @@ export interface QueueSettings {
 /** A queue with its settings and counts. */
 export interface Queue extends QueueSettings {
   name: string;
+  /** Whether it is paused until it is resumed. */
   paused: boolean;
+  /** The end of its timed pause, if it has one. */
+  pausedUntil?: Date;
   /** How many unfinished jobs it has. */
   jobs: number;
   /** How many jobs are in each state. States without jobs are absent. */
@@ -54,6 +61,8 @@ export const QUEUE_FIELDS: Record<keyof QueueSettings, string> = {
   maxJobs: "max_jobs",
   maxBytes: "max_bytes",
   maxLeased: "max_leased",
+  rate: "rate",
+  ratePeriodMs: "rate_period_ms",
   ratePerSecond: "rate_per_second",
   defaultLeaseMs: "default_lease_ms",
   maxAttempts: "max_attempts",
@@ -80,5 +89,7 @@ export function asSettings(settings: QueueSettings): Record<string, unknown> {
 
 /** Reads a queue of the HTTP API. */
 export function queueOf(raw: Record<string, unknown>): Queue {
-  return { ...optionsOf(raw, { name: "queue", jobs: "jobs", counts: "by_status", ...QUEUE_FIELDS }), raw } as Queue;
+  const until = raw["paused_until_ms"];
+  const pause = typeof until === "number" ? { pausedUntil: new Date(until) } : {};
+  return { ...optionsOf(raw, { name: "queue", jobs: "jobs", counts: "by_status", ...QUEUE_FIELDS }), ...pause, raw } as Queue;
 }

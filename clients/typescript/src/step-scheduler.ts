@@ -3,7 +3,8 @@
 import { platform } from "#platform";
 
 import type { ChildItems } from "./child-items.js";
-import { ApiError } from "./errors.js";
+import { ApiError, type PauseOptions } from "./errors.js";
+import { hasPause } from "./pauses.js";
 import type { WaitRequest, WaitState } from "./step-calls.js";
 import { RETRY_DELAY, STOPPING, type StepHost, type StepStore } from "./step-store.js";
 import { now } from "./stopwatch.js";
@@ -26,10 +27,9 @@ export interface RunningStep {
 }
 
 /** The next attempt of a workflow's step. */
-export interface StepRetry {
+export interface StepRetry extends PauseOptions {
   at: number;
   reason: string;
-  pauseShareMs?: number | undefined;
 }
 
 /** The steps that the running code is inside of. */
@@ -165,7 +165,7 @@ export class StepScheduler {
       const isAccepted = await this.#whenQuiet(async (mayRelease) => {
         const response = this.hasEnded ? undefined : await this.#store.addChildren(name, items, offset);
         if (response instanceof ApiError) {
-          if (mayRelease) await this.#store.release(`no space for its children: ${response.message}`, now() + FULL_DELAY, this.#nextRetry()?.pauseShareMs);
+          if (mayRelease) await this.#store.release(`no space for its children: ${response.message}`, now() + FULL_DELAY, this.#nextRetry());
         } else if (response !== undefined) {
           [offset, isDone] = [response.added, response.added >= response.total];
           if (!isDone && mayRelease && this.#host.isDraining()) await this.#release();
@@ -251,22 +251,23 @@ export class StepScheduler {
     // A running step may need this wait's result, so the wait goes on without a release.
     if (!mayRelease) return this.#store.wait(request, true);
     const retry = this.#nextRetry();
-    // A wait would delay a step that is held back, and can't pause a share.
-    const needsRelease = this.#heldBack > 0 || retry?.pauseShareMs !== undefined;
+    // A wait would delay a step that is held back, and can't pause a share or a queue.
+    const needsRelease = this.#heldBack > 0 || hasPause(retry);
     const state = (needsRelease ? undefined : await this.#store.wait(request, false, retry?.at)) ?? (await this.#store.wait(request, true));
     if ((needsRelease || this.#host.isDraining()) && (state === undefined || state.status === "waiting")) await this.#release();
     return state;
   }
 
   #release(): Promise<void> {
-    const { at = 0, reason = STOPPING, pauseShareMs } = this.#nextRetry() ?? {};
-    return this.#store.release(reason, this.#heldBack > 0 || this.openWait !== undefined ? 0 : at, pauseShareMs);
+    const { at = 0, reason = STOPPING, ...pauses } = this.#nextRetry() ?? {};
+    return this.#store.release(reason, this.#heldBack > 0 || this.openWait !== undefined ? 0 : at, pauses);
   }
 
-  /** The earliest retry, with the longest pause that any retry asks for. */
+  /** The earliest retry, with the longest pauses that any retry asks for. */
   #nextRetry(): StepRetry | undefined {
     const retries = [...this.#retries].sort((one, other) => one.at - other.at);
-    return retries[0] && { ...retries[0], pauseShareMs: Math.max(...retries.map(({ pauseShareMs = 0 }) => pauseShareMs)) || undefined };
+    const longest = (name: keyof PauseOptions): number | undefined => Math.max(0, ...retries.map((retry) => retry[name] ?? 0)) || undefined;
+    return retries[0] && { ...retries[0], pauseShareMs: longest("pauseShareMs"), pauseQueueMs: longest("pauseQueueMs") };
   }
 
   /** Whether no step is working or due, and the function isn't about to release the job itself. */

@@ -1,8 +1,9 @@
 // The calls that read and save one attempt's steps, through outages and shortages.
 
 import type { ChildItems, PageResponse } from "./child-items.js";
-import { ApiError, isFull, OutcomeUnknown, Unreachable } from "./errors.js";
+import { ApiError, isFull, OutcomeUnknown, Unreachable, type PauseOptions } from "./errors.js";
 import { RESULT_MAX, type Json } from "./json.js";
+import { pauseFields } from "./pauses.js";
 import { PendingSaveCell } from "./pending-saves.js";
 import { historyOf, type StepError, type WorkflowHistory } from "./saved.js";
 import type { WaitRequest, WaitState } from "./step-calls.js";
@@ -176,8 +177,8 @@ export class StepStore {
   }
 
   /** Releases the job until this time, and throws. */
-  async release(reason: string, until = 0, pauseShareMs?: number, unstarted?: true): Promise<void> {
-    const post = (): Promise<Fields> => this.#post("release", { reason, delay_ms: msUntil(until), pause_share_ms: pauseShareMs, unstarted });
+  async release(reason: string, until = 0, pauses: PauseOptions = {}, unstarted?: true): Promise<void> {
+    const post = (): Promise<Fields> => this.#post("release", { reason, delay_ms: msUntil(until), ...pauseFields(pauses), unstarted });
     await this.#retry(() => this.#host.suspendBy(post, () => true));
     this.#host.checkHeld();
   }

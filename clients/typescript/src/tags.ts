@@ -1,11 +1,13 @@
 // The limits of tags, and the tags that carry trace context.
 
-/** The most tags of a job. A schedule takes one of them, and so does `unique`. */
+/** The most tags of a job. A schedule takes one of them, and so do `unique` and `cost`. */
 export const TAGS_MAX = 16;
 /** The most bytes of a tag's key or value. */
 export const TAG_BYTES_MAX = 256;
 /** The tag that the server gives a child job. Its value is the id of the parent. */
 export const PARENT_TAG = "quorate.parent";
+/** The tag in which the server stores a job's `cost`. */
+export const COST_TAG = "quorate.cost";
 /** The tags of trace context, the most important first. */
 export const TRACE_TAGS: readonly string[] = ["traceparent", "sentry-trace", "tracestate", "baggage"];
 
@@ -19,15 +21,25 @@ export function ordinaryTags(tags: Record<string, unknown>): [string, unknown][]
   return Object.entries(tags).filter(([key, value]) => value !== undefined && !TRACE_TAGS.includes(key));
 }
 
-/** The tags without the trace context that a server would refuse. `unique` is the job's option of that name. */
-export function fittedTags(tags: Record<string, unknown>, unique: unknown): Record<string, unknown> {
+/** How many tags a job with these options may have. */
+export function tagsMaxOf({ unique, cost }: { unique?: unknown; cost?: unknown } | Record<string, unknown>): number {
+  return TAGS_MAX - (unique ? 1 : 0) - (cost ? 1 : 0);
+}
+
+/** The tags that a parent passes on to its children. */
+export function inheritedTags(tags: Record<string, unknown>): [string, unknown][] {
+  return ordinaryTags(tags).filter(([key]) => key !== "unique" && key !== "schedule" && !key.startsWith("quorate."));
+}
+
+/** The tags without the trace context that a server would refuse. */
+export function fittedTags(tags: Record<string, unknown>, tagsMax: number): Record<string, unknown> {
   if (TRACE_TAGS.every((key) => tags[key] === undefined)) return tags;
   const kept = ordinaryTags(tags);
   for (const key of TRACE_TAGS) {
     const given = tags[key];
     const isLongList = (key === "baggage" || key === "tracestate") && !isTextWithin(given, TAG_BYTES_MAX) && typeof given === "string";
     const value = isLongList ? fittedList(given) : given;
-    if (kept.length < (unique ? TAGS_MAX - 1 : TAGS_MAX) && isTextWithin(value, TAG_BYTES_MAX)) kept.push([key, value]);
+    if (kept.length < tagsMax && isTextWithin(value, TAG_BYTES_MAX)) kept.push([key, value]);
   }
   return Object.fromEntries(kept);
 }

@@ -3,7 +3,7 @@
 import { ApiError } from "./errors.js";
 import { withOptionNames } from "./field-names.js";
 import type { RawJob } from "./jobs.js";
-import { isTextWithin, TAG_BYTES_MAX, TAGS_MAX } from "./tags.js";
+import { COST_TAG, isTextWithin, TAG_BYTES_MAX, TAGS_MAX, tagsMaxOf } from "./tags.js";
 
 const CENTURY = 36_500 * 86_400_000;
 const KEY_BYTES_MAX = 4096;
@@ -76,6 +76,7 @@ const RULES: Record<string, Rule> = {
   on_dependency_failure: oneOf("fail", "run"),
   group: KEY,
   share: KEY,
+  cost: integer(1, 1e9),
   tags: entries("strings", (tag, key) => isTextWithin(tag, key === "unique" ? KEY_BYTES_MAX : TAG_BYTES_MAX)),
   needs: entries("whole numbers or strings", (need) => isShort(need) || (Number.isInteger(need) && isBetween(need, 0, 1e19))),
   run_max_ms: duration(100),
@@ -114,6 +115,7 @@ export function validate({ payload, ...job }: RawJob, isKnown: (id: string) => b
     if (dependencies.size > 0) refuse("unique", "can't be used with `depends_on`");
     if (tags.length === TAGS_MAX || tags.includes("unique")) refuse("tags", "must leave one tag, named `unique`, for the job's key");
   } else if (job["on_duplicate"] != null) refuse("on_duplicate", "requires `unique`");
+  if (Object.keys(job["tags"] ?? {}).filter((key) => key !== COST_TAG).length > tagsMaxOf(job)) refuse("tags", "must leave one tag for the job's `cost`");
   if (Number(job["depends_min"]) > dependencies.size) refuse("depends_min", `must be 1 to ${dependencies.size}`);
   for (const id of dependencies) if (!isKnown(id)) refuse("depends_on", `names ${id}, which is not known`);
 }

@@ -17,7 +17,7 @@ import { fieldsOf, warnerOf, warnOnce, type ErrorHandler, type WarningHandler } 
 import { releaseWithoutTask, typeLists } from "./missing-tasks.js";
 import { checkOptions, type OptionTypes } from "./option-names.js";
 import { checkedNumber } from "./options.js";
-import { SharePauseTracker } from "./pauses.js";
+import { hasPause, PauseTracker } from "./pauses.js";
 import { BUSY } from "./requeue.js";
 import { queueWarnings, startupLine } from "./startup.js";
 import { STOPPING } from "./step-store.js";
@@ -292,7 +292,7 @@ export class Worker {
     let isRequeuing = false;
     const runState = this.#options.killWhenBlocked === true ? RunState.TakenStrictly : RunState.Taken;
     signal.addEventListener("abort", () => { wake(); });
-    const pauses = new SharePauseTracker(() => { wake(); });
+    const pauses = new PauseTracker(() => { wake(); });
     const freeCapacity = (): number => this.#concurrency + this.#prefetch - this.#underWay.size - ready.length;
     const keep = (claimed: Promise<Claimed[]>): void => {
       const take = async (jobs: Claimed[]): Promise<void> => {
@@ -314,8 +314,8 @@ export class Worker {
       claiming = claimed.then(take, (error: unknown) => { refused = error; }).finally(() => { wake(); });
     };
     const end = async (job: Claimed, how: JobOutcome): Promise<void> => {
-      // The job keeps its slot until its share is paused.
-      if ("error" in how && how.pauseShareMs !== undefined) return this.#reportWithRetries(job, how);
+      // The job keeps its slot until its share or queue is paused.
+      if ("error" in how && hasPause(how)) return this.#reportWithRetries(job, how);
       // The job still counts as under way. So without free capacity, the worker would now claim one job, for the slot of this one.
       const wouldClaimOne = claiming === undefined && !pauses.isUnderWay && freeCapacity() === 0 && !signal.aborted;
       if (wouldClaimOne && job.isHeld) keep(this.#endAndClaim(job, how));
@@ -324,8 +324,9 @@ export class Worker {
     const mayBegin = (): boolean => !isRequeuing && !pauses.isUnderWay && !signal.aborted && this.#underWay.size < this.#concurrency;
     while (!signal.aborted && refused === undefined) {
       const woken = new Promise<void>((resolve) => { wake = resolve; });
-      const paused = pauses.takeFrom(ready, claiming);
-      if (paused.length > 0) void this.#track(requeue(paused, { reason: "a share was paused", unstarted: true }));
+      for (const [reason, paused] of pauses.takeFrom(ready, claiming)) {
+        if (paused.length > 0) void this.#track(requeue(paused, { reason, unstarted: true }));
+      }
       while (mayBegin()) {
         const job = ready.shift();
         if (job === undefined) break;
@@ -337,7 +338,7 @@ export class Worker {
         }
         job.onFinalFailure = this.#logFailure;
         job.draining = signal;
-        job.onPause = (call) => { pauses.add(job, call); };
+        job.onPause = (call, fields) => { pauses.add(job, call, fields); };
         const doing = this.#do(job, end).finally(() => {
           this.#underWay.delete(job);
           wake();

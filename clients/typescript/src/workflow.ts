@@ -54,6 +54,7 @@ export class Workflow {
   #isFinished = false;
   /** The pause that a step's last attempt has asked for. */
   #pauseShareMs: number | undefined;
+  #pauseQueueMs: number | undefined;
 
   constructor(host: StepHost, store: StepStore, history: WorkflowHistory, changed: readonly string[], check?: ReplayCheck) {
     this.#host = host;
@@ -200,7 +201,7 @@ export class Workflow {
   explain(failure: Failure): Failure & { forget?: string[] } {
     const raised = stepFailuresIn(failure.thrown, true).map(({ step }) => step);
     const forget = this.#replay.forgettable(raised);
-    return { ...failure, pauseShareMs: failure.pauseShareMs ?? this.#pauseShareMs, forget };
+    return { ...failure, pauseShareMs: failure.pauseShareMs ?? this.#pauseShareMs, pauseQueueMs: failure.pauseQueueMs ?? this.#pauseQueueMs, forget };
   }
 
   /** Makes a job call, unless the run has ended. A misuse fails the job permanently. */
@@ -425,16 +426,18 @@ export class Workflow {
     const isFinal = attempt >= maxAttempts || isFinalError(thrown) || scheduler.hasEnded;
     const retry = thrown instanceof Retry ? thrown : undefined;
     const pauseShareMs = host.hasShare ? retry?.pauseShareMs : undefined;
+    const pauseQueueMs = retry?.pauseQueueMs;
     if (isFinal || !retry) host.warn(`failed on attempt ${attempt} of its step ${call.name}: ${host.masked(described(thrown))}`);
     if (isFinal) {
       this.#pauseShareMs ??= pauseShareMs;
+      this.#pauseQueueMs ??= pauseQueueMs;
       await this.#saveFinalError(call, error);
       return undefined;
     }
     const savedMs = await scheduler.inTurn(() => this.store.saveRetry(call.name, error, retry?.afterMs));
     const delayMs = savedMs ?? retry?.afterMs ?? Math.min(LOCAL_BACKOFF_MIN * 2 ** (attempt - 1), LOCAL_BACKOFF_MAX);
-    const at = now() + Math.max(delayMs, pauseShareMs ?? 0);
-    return { error, at, reason: stepFailureText(call.name, error), pauseShareMs, isSaved: savedMs !== undefined };
+    const at = now() + Math.max(delayMs, pauseShareMs ?? 0, pauseQueueMs ?? 0);
+    return { error, at, reason: stepFailureText(call.name, error), pauseShareMs, pauseQueueMs, isSaved: savedMs !== undefined };
   }
 
   #saveFinalError(call: WorkflowCall, { type, message, attempt }: StepError): Promise<void> {

@@ -1,4 +1,4 @@
-// Unique jobs, pauses of a share, releases and dead letters.
+// Unique jobs, pauses of a share or a queue, releases and dead letters.
 
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
@@ -169,6 +169,58 @@ test("adds that replace one key are sent in their order", async (context) => {
   const payloads = Array.from({ length: 400 }, (_, n) => n);
   await new Client({ addresses, accessToken: "t" }).addAll(payloads, { unique: "k", onDuplicate: "replace" });
   assert.deepEqual(arrived, payloads);
+});
+
+const QUEUE_PAUSES = {
+  retry: () => { throw new Retry("429", 0, { pauseQueueMs: HOUR }); },
+  release: (job) => job.release(0, { pauseQueueMs: HOUR }),
+  fail: (job) => job.fail("429", { pauseQueueMs: HOUR }),
+  step: (job) => job.step("call", QUEUE_PAUSES.retry),
+};
+for (const [name, pause] of Object.entries(QUEUE_PAUSES)) {
+  test(`after a queue's pause by ${name}, no prefetched job begins`, async (context) => {
+    const queue = `whole-${name}`;
+    await client.addBatch([..."abcde"].map((share) => ({ queue, share })));
+    const greedy = greedyClient();
+    let begun = 0;
+    run(context, new Worker(queue, (job) => ++begun && pause(job), { client: greedy, workflow: name === "step" }));
+    context.after(() => greedy.close());
+    await until("all are requeued", async () => (await client.queue(queue)).pausedUntil && !(await client.count({ queue, state: ["claimed", "running"] })));
+    assert.deepEqual([begun, await claimAll(queue)], [1, []]);
+  });
+}
+
+test("the first job after a queue's pause isn't requeued", async (context) => {
+  let runs = 0;
+  run(context, new Worker("probe", (job) => (++runs === 1 ? job.release(0, { pauseQueueMs: 300 }) : "done"), { concurrency: 2 }));
+  const added = await client.add(1, { queue: "probe", share: "a" });
+  await added.result();
+  assert.doesNotMatch(String(await reasonsOf(added)), /paused/);
+});
+
+test("costs count towards a rate with a period, and a queue is paused for a time", async () => {
+  const { rate, ratePeriodMs } = await client.setQueue("costly", { rate: 10, ratePeriodMs: HOUR });
+  assert.deepEqual([rate, ratePeriodMs], [10, HOUR]);
+  await assert.rejects(client.add(1, { queue: "costly", cost: 11 }), { code: "invalid_argument" });
+  await client.addAll([1, 2, 3], { queue: "costly", cost: 4, leaseMs: HOUR });
+  await client.pauseQueue("costly", { forMs: HOUR });
+  assert.deepEqual(await claimAll("costly"), []);
+  await client.resumeQueue("costly");
+  assert.equal((await claimAll("costly")).length, 2);
+});
+
+test("a tenant's completed jobs are found and erased", async () => {
+  await client.addBatch(["erased", "kept"].map((share) => ({ queue: "erase", share })));
+  await Promise.all((await claimAll("erase")).map((job) => job.complete("secret")));
+  assert.equal(await client.discardAll({ share: "erased", state: "completed" }), 1);
+  assert.deepEqual((await Array.fromAsync(client.list({ queue: "erase", archived: true }))).map(({ share }) => share), ["kept"]);
+});
+
+test("a discard goes to the end, and names the archives that weren't searched", async (context) => {
+  const pages = [{ count: 2, next: "c1-2" }, { count: 0, next: "a1-1", unsearched: ["n3"] }, { count: 1, next: null }];
+  const addresses = await play(context, (path) => [200, path === "/work/bulk" ? pages.shift() : {}]);
+  const discarding = new Client({ addresses, accessToken: "t" }).discardAll({ share: "acme", state: "completed" });
+  await assert.rejects(discarding, { code: "not_ready", details: { count: 3, unsearched: ["n3"] } });
 });
 
 test("a pause of 0 is none, and a wrong one throws before any call", async () => {

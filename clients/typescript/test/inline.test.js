@@ -19,11 +19,12 @@ test("inline refuses the same options as a server", async (context) => {
   const each = (names, values) => names.flatMap((name) => values.map((value) => ({ [name]: value })));
   const jobs = [
     ...each(["id", "queue", "type", "group", "share", "unique"], texts),
-    ...each(["priority", "delayMs", "leaseMs", "maxAttempts", "expiresInMs", "runMaxMs", "runAt"], numbers),
+    ...each(["priority", "delayMs", "leaseMs", "maxAttempts", "expiresInMs", "runMaxMs", "runAt", "cost"], numbers),
     ...each(["backoff"], each(["initialMs", "maxMs", "factor", "jitter", "delay"], [-1, 0, 1.5, 1001])),
     ...each(["tags", "needs"], objects),
     ...each(["onDuplicate", "onDependencyFailure", "private", "dependsMin"], ["skip", "run", true, 1]),
     ...[{ tags: many(15) }, { tags: many(16) }, { tags: { unique: "b" } }, { tags: { unique: "a" } }].map((more) => ({ unique: "a", ...more })),
+    { cost: 2, tags: many(15) }, { cost: 2, tags: many(16) },
     { delayMs: 1, runAt: new Date() }, { runAt: new Date(8e15) }, { dependsOn: ["unknown"] }, { id: "own", dependsOn: ["own"] },
     ...[1999, 2000, 2001, "2s", "3s"].map((expiresInMs) => ({ delayMs: 2000, expiresInMs })),
     ...[60_000, 7_200_000].map((expiresInMs) => ({ runAt: new Date(Date.now() + 3_600_000), expiresInMs })),
@@ -110,4 +111,15 @@ test("a repeated id is a duplicate after its job has run, also from another trac
     await once.add(1, { id: "a" });
     assert.ok((await once.add(1, { id: "a", tags: { traceparent: "p" } })).isDuplicate);
   });
+});
+
+test("children inherit the share and tags, but not the cost", async () => {
+  const child = app.task("heir", (_, { job }) => [job.share, job.tags]);
+  const parent = app.task("testator", async (_, job) => [
+    await job.call("plain", child.job(1)), await job.call("own", child.job(1, { share: "own", cost: 2, tags: { plan: "paid" } })),
+  ], { workflow: true, share: "acme", cost: 9, tags: { plan: "free", region: "eu" } });
+  assert.deepEqual(await app.inline(async () => (await parent.add(1, { id: "p" })).result()), [
+    ["acme", { plan: "free", region: "eu", "quorate.parent": "p" }],
+    ["own", { plan: "paid", region: "eu", "quorate.parent": "p", "quorate.cost": "2" }],
+  ]);
 });

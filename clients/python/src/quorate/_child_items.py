@@ -7,7 +7,7 @@ from typing import Any
 
 from ._batches import bytes_max
 from ._json import encoded
-from ._tags import TAGS_MAX, fit_trace_tags
+from ._tags import TAGS_MAX, fit_trace_tags, option_tags
 from ._tracing import Tracer, with_trace_tags
 from ._validation import PAYLOAD_MAX, validated
 from ._values import ValueCodec
@@ -92,11 +92,11 @@ def _as_item(index: int, job: Mapping[str, Any], trace: dict[str, str]) -> dict[
             raise ValueError(f"item {index} ({job.get('type', 'default')}) has `{name}`, which a child can't have: {advice}")
     options.pop("on_duplicate", None)
     if trace or options.get("tags"):
-        options["tags"] = fit_trace_tags(trace | dict(options.get("tags") or {}), reserved=PARENT_TAG)
-        if len(options["tags"].keys() - {PARENT_TAG}) >= TAGS_MAX:
-            raise ValueError(
-                f"item {index} ({job.get('type', 'default')}) is a child, so it can have at most {TAGS_MAX - 1} tags"
-            )
+        reserved = {PARENT_TAG, *option_tags(options)}
+        options["tags"] = fit_trace_tags(trace | dict(options.get("tags") or {}), reserved=reserved)
+        if len(options["tags"].keys() | reserved) > TAGS_MAX:
+            most = TAGS_MAX - len(reserved)
+            raise ValueError(f"item {index} ({job.get('type', 'default')}) is a child, so it can have at most {most} tags")
     return as_sent(options.pop("payload", None), options)
 
 

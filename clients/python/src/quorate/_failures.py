@@ -24,7 +24,8 @@ _COLOURS = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]")
 def failure(error: BaseException, masked: Callable[[str], str]) -> dict[str, Any]:
     """Return the arguments of `fail` for what a job's function raised."""
     if isinstance(error, Retry):
-        return {"error": as_text(str(error)), "retry_in": error.after, "pause_share": error.pause_share}
+        pauses = {"pause_share": error.pause_share, "pause_queue": error.pause_queue}
+        return {"error": as_text(str(error)), "retry_in": error.after, **pauses}
     if isinstance(error, Refuse):
         return {"error": as_text(str(error)), "retry": False}
     return {"error": described(error, masked), "retry": not is_refusal(error)}

@@ -31,6 +31,7 @@ from ._json import encoded
 from ._leases import Leases
 from ._logs import log, log_failure, log_for
 from ._options import checks_options, points_to, warn_ignored
+from ._pauses import Pause
 from ._results import StoredResult, rejected, stored, unstorable
 from ._saved_values import dumped, loaded, loaded_message
 from ._servers import Settings
@@ -157,8 +158,8 @@ class AsyncClaimed:
     _loop: AbstractEventLoop | None = None
     _leases: Leases
     _progress: Any = None
-    #: For the job of a worker: the worker's calls that pause a share, each with its job.
-    _pauses: dict[Future[None], AsyncClaimed] | None = None
+    #: For the job of a worker: the worker's calls that pause a share or a queue.
+    _pauses: dict[Future[None], Pause] | None = None
     #: For the job of a task: the codec of its return annotation.
     _result_codec: ValueCodec | None = None
     #: The failure that was reported through `fail`, and whether the job has reached its time limit.
@@ -292,15 +293,24 @@ class AsyncClaimed:
         await self._end_by(self._client._complete(encoded(body)))
 
     async def fail(
-        self, error: str, *, retry: bool = True, retry_in: Seconds | None = None, pause_share: Seconds | None = None
+        self,
+        error: str,
+        *,
+        retry: bool = True,
+        retry_in: Seconds | None = None,
+        pause_share: Seconds | None = None,
+        pause_queue: Seconds | None = None,
     ) -> None:
         """End the attempt. The job is tried again after its backoff or `retry_in`, unless `retry` is false.
 
-        `pause_share` is as for `release`.
+        `pause_share` and `pause_queue` are as for `release`.
         """
         if self._workflow is not None:
             await self._workflow.before_end(is_failure=True)
-        await self._end("/work/fail", self._as_failure(error, retry=retry, retry_in=retry_in, pause_share=pause_share))
+        await self._end(
+            "/work/fail",
+            self._as_failure(error, retry=retry, retry_in=retry_in, pause_share=pause_share, pause_queue=pause_queue),
+        )
         self._failure = Retry(error) if retry else Refuse(error)
         if self._workflow is not None:
             self._workflow.after_end()
@@ -323,14 +333,21 @@ class AsyncClaimed:
         return 1 if self._workflow is not None and self._workflow.calls.has_advanced else self.attempt
 
     async def release(
-        self, delay: Seconds = 0, *, pause_share: Seconds | None = None, reason: str | None = None, unstarted: bool = False
+        self,
+        delay: Seconds = 0,
+        *,
+        pause_share: Seconds | None = None,
+        pause_queue: Seconds | None = None,
+        reason: str | None = None,
+        unstarted: bool = False,
     ) -> None:
         """Requeue the job, to run again after `delay`. The attempt does not count.
 
-        With `pause_share`, no job of this job's share and queue starts for that long, up to 24 hours. The job's history
-        shows `reason`. Set `unstarted` only if no work on the job has begun: the claim then doesn't count against rate limits.
+        With `pause_share`, no job of this job's share and queue starts for that long, up to 24 hours. `pause_queue` does
+        the same for the whole queue. The job's history shows `reason`. Set `unstarted` only if no work on the job has begun:
+        the claim then doesn't count against rate limits.
         """
-        body: dict[str, Any] = {"delay_ms": milliseconds("delay", delay), **as_pause(pause_share)}
+        body: dict[str, Any] = {"delay_ms": milliseconds("delay", delay), **as_pause(pause_share, pause_queue)}
         if reason:
             body["reason"] = as_text(self._masked(str(reason)))
         if unstarted:
@@ -570,12 +587,12 @@ class AsyncClaimed:
 
     @contextmanager
     def _pausing(self, end: dict[str, Any]) -> Iterator[None]:
-        """Tell the worker if the block's request pauses a share."""
+        """Tell the worker if the block's request pauses a share or a queue."""
         pause: Future[None] | None = None
-        if "pause_share_ms" in end and self._pauses is not None:
+        if ("pause_share_ms" in end or "pause_queue_ms" in end) and self._pauses is not None:
             pause = Future()
             pause.set_running_or_notify_cancel()  # A task that waits for it must not cancel it.
-            self._pauses[pause] = self
+            self._pauses[pause] = Pause(self.queue, self.share, end)
         try:
             yield
         finally:
@@ -623,7 +640,13 @@ class AsyncClaimed:
         return self._leases.shared.run_states[self._slot] == self.token
 
     def _as_failure(
-        self, error: str, *, retry: bool = True, retry_in: Seconds | None = None, pause_share: Seconds | None = None
+        self,
+        error: str,
+        *,
+        retry: bool = True,
+        retry_in: Seconds | None = None,
+        pause_share: Seconds | None = None,
+        pause_queue: Seconds | None = None,
     ) -> dict[str, Any]:
         """Return the end of an attempt as `POST /work/fail` takes it."""
         error = self._error_text or error
@@ -635,7 +658,7 @@ class AsyncClaimed:
             body["retry_in_ms"] = milliseconds("retry_in", retry_in)
         elif retry_in is not None:
             warn_ignored("retry_in", "with `retry=False`, no attempt follows")
-        return (body if self._workflow is None else self._workflow.as_failure(body)) | as_pause(pause_share)
+        return (body if self._workflow is None else self._workflow.as_failure(body)) | as_pause(pause_share, pause_queue)
 
     def _masked(self, text: str) -> str:
         """Return a text without access tokens: everyone who may read jobs sees their errors."""

@@ -35,7 +35,7 @@ from ._replay import failed_steps
 from ._results import StoredResult, stored
 from ._servers import Settings
 from ._steps import is_suspension
-from ._tags import TRACE_TAGS
+from ._tags import COST_TAG, TAGS_MAX, TRACE_TAGS, inherited_tags
 from ._token import AccessToken
 from ._validation import check_depth, invalid, validated
 from .aio import AsyncClient
@@ -142,7 +142,7 @@ class InlineClient(AsyncClient):
         saves = self._saves[parent]
         is_new = name not in saves.sets
         children = saves.sets.setdefault(name, InlineSet(page["total"], page.get("digest")))
-        jobs = [_as_job(it | {"tags": it.get("tags", {}) | {PARENT_TAG: parent}}) for it in children.new_items(page)]
+        jobs = [_as_child(it, self._jobs[parent]) for it in children.new_items(page)]
         children.ids += [it.id for it in self._record(jobs)]
         if self._runs and len(children.ids) == children.total and (jobs or is_new):
             if is_batch:
@@ -361,9 +361,21 @@ def _as_job(body: Mapping[str, Any]) -> dict[str, Any]:
         "priority": 50,
         "max_attempts": _DEFAULT_ATTEMPTS,
     }
-    raw = defaults | validated(body)
+    raw: dict[str, Any] = defaults | validated(body)
+    if "cost" in raw:
+        raw["tags"] = raw.get("tags", {}) | {COST_TAG: str(int(raw["cost"]))}
     state = "blocked" if raw.get("depends_on") else "scheduled" if raw.get("delay_ms") or "run_at_ms" in raw else "pending"
     return raw | {"state": state}
+
+
+def _as_child(item: dict[str, Any], parent: Job) -> dict[str, Any]:
+    """Return a new child, with its parent's share and tags unless it has its own."""
+    share = {} if parent.share is None else {"share": parent.share}
+    child = _as_job(share | item | {"tags": item.get("tags", {}) | {PARENT_TAG: parent.id}})
+    for name, value in sorted(inherited_tags(parent.tags).items()):
+        if len(child["tags"]) < TAGS_MAX:
+            child["tags"].setdefault(name, value)
+    return child
 
 
 def _replay_text(result: StoredResult) -> bytes:

@@ -59,7 +59,7 @@ _REMOVED = {
         "backend result_backend ignore_result result_ttl failure_ttl remove_on_complete remove_on_fail"
     ),
     "remove it: arguments are always sent as JSON": "serializer compression",
-    "limit the queue instead: `queue set-queue NAME --rate N`, in jobs per second": "rate_limit limiter",
+    "limit the queue instead: `queue set-queue NAME --rate 500/1m`": "rate_limit limiter",
     "pass the job to the next task instead: `second.add(first.add(…))`": "link on_success",
     "register a hook with `@app.on_failure`": "link_error on_failure",
     "pass the task's arguments as in a call: `task.add(1, b=2)`": "args kwargs",

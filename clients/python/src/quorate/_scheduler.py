@@ -37,8 +37,8 @@ class Scheduler:
         self.open: dict[Call, None] = {}
         #: Whether the run is ending, so that retries and waits are dropped.
         self.is_ending = False
-        #: The share pause of a step's `Retry`, as a field of the next release or failure.
-        self.share_pause: dict[str, int] = {}
+        #: The pauses of a step's `Retry`, as fields of the next release or failure.
+        self.pauses: dict[str, int] = {}
         #: Whether a request is on its way that may release the job.
         self._is_releasing = False
         #: The program's own releases that wait for steps. No other release may overtake them.
@@ -75,7 +75,7 @@ class Scheduler:
     def _is_due(self, step: Call) -> bool:
         if step.error and self.is_dropped(step):
             return True
-        needs_release = self._is_drain_holding() or (step.error and self.share_pause and not step.is_unsaved)
+        needs_release = self._is_drain_holding() or (step.error and self.pauses and not step.is_unsaved)
         return step.retry_at <= monotonic() and (self._saves.is_behind or not needs_release)
 
     def _is_drain_holding(self) -> bool:
@@ -119,7 +119,7 @@ class Scheduler:
 
     async def release(self, step: Call | None, *, at_once: bool = False, **fields: Any) -> NoReturn:
         """Release the job until a step's retry, or as `fields` say, or else for a drain."""
-        fields |= self.share_pause
+        fields |= self.pauses
         if step is not None and step.error:
             fields["reason"] = f"step {step.name} failed: {step.error['type']}: {step.error['message']}"
             fields["delay_ms"] = 0 if at_once else milliseconds_until(step.retry_at)
@@ -198,8 +198,8 @@ class Scheduler:
 
     async def _release_to_wait(self, request: Callable[..., bytes]) -> dict[str, Any] | None:
         """Release the job until its wait ends or a retry is due. Returns a wait that is over, or `None` in a shortage."""
-        if (step := self._next_retry()) and self.share_pause:
-            await self.release(step, at_once=True)  # A wait can't pause the share.
+        if (step := self._next_retry()) and self.pauses:
+            await self.release(step, at_once=True)  # A wait can't pause a share or a queue.
         over = await self._calls.write(
             "/work/wait", request(wake_in_ms=milliseconds_until(step.retry_at)) if step else request()
         )

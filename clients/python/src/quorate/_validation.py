@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from ._json import encoded
-from ._tags import TAGS_MAX, fits
+from ._tags import TAGS_MAX, fits, option_tags
 from .errors import InvalidArgument, TooLarge, with_option_names
 
 #: A test of a value, and what it requires.
@@ -50,6 +50,7 @@ _RULES: dict[str, Rule] = {
     "work_type": _name(64),
     "group": _KEY,
     "share": _KEY,
+    "cost": _number(1, 10**9),
     "unique": (lambda it: it and fits(it, _KEY_MAX), "1 to 4096 bytes"),
     "priority": _number(0, 100),
     "delay_ms": _number(0, _DELAY_MAX),
@@ -110,6 +111,7 @@ def validated(body: Mapping[str, Any]) -> dict[str, Any]:
         ("unique", job.get("depends_on"), "can't be combined with `depends_on`"),
         ("unique", len({"unique", *job.get("tags", ())}) > TAGS_MAX, f"allows at most {TAGS_MAX - 1} other tags"),
         ("unique", "unique" in job.get("tags", ()), "can't be combined with the tag `unique`"),
+        ("cost", len({*option_tags(job), *job.get("tags", ())}) > TAGS_MAX, f"counts as one of the {TAGS_MAX} tags"),
         ("depends_min", job.get("depends_min", 0) > len(set(job.get("depends_on", ()))), "exceeds the number of dependencies"),
     ):
         if field in job and is_wrong:

@@ -157,7 +157,7 @@ class Workflow:
         if not self._saved or self._saved.get("read_only"):
             return body
         forget = self.history.forgettable(list(failed_steps(self._raised)))
-        return self.scheduler.share_pause | body | {"forget": forget}
+        return self.scheduler.pauses | body | {"forget": forget}
 
     @property
     def restarts(self) -> int:
@@ -378,7 +378,7 @@ class Workflow:
         is_final = attempt >= limit or isinstance(error, Refuse | ResultOmitted) or self.scheduler.is_dropped(call)
         fields = step_error(error, job._masked) | {"attempt": attempt}
         if isinstance(error, Retry):
-            self.scheduler.share_pause = as_pause(error.pause_share) or self.scheduler.share_pause
+            self.scheduler.pauses |= as_pause(error.pause_share, error.pause_queue)
             if error.after is not None and not is_final:
                 fields["retry_in_ms"] = max(milliseconds("after", error.after), 0)
         text = f"step {call.name!r} failed in attempt {attempt} of {limit}: {described(error, job._masked)}"

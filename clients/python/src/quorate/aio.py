@@ -422,7 +422,11 @@ class AsyncClient:
         return await self._do_to_all("cancel", filter)
 
     async def discard_all(self, **filter: Unpack[JobFilter]) -> int:
-        """Let go of the jobs that failed and are kept as dead letters, and return how many."""
+        """Erase the jobs that failed, or have ended in another `state`, and return how many.
+
+        With another `state`, it also erases archived jobs. If a server's archive couldn't be searched, it erases the rest,
+        and raises `ApiError` with `details["unsearched"]` and `details["count"]`. Repeat the call when that server is back.
+        """
         return await self._do_to_all("discard", filter)
 
     async def change_all(self, changes: JobChanges, **filter: Unpack[JobFilter]) -> int:
@@ -435,6 +439,7 @@ class AsyncClient:
     async def _do_to_all(self, action: str, filter: JobFilter, **more: Any) -> int:
         """Go on where the servers stopped, until they have looked at all jobs."""
         done = 0
+        unsearched: set[str] = set()
         body: dict[str, Any] = {"do": action, "where": as_where(filter), **more}
         while True:
             response = await self._request("POST", "/work/bulk", body | {"request_id": new_id()})
@@ -442,9 +447,18 @@ class AsyncClient:
             if why := response.get("stopped"):
                 message = f"{why}: {done} jobs were {response['status']}, and there are more"
                 raise QueueFull(429, {"error": message, "code": "queue_full", "retryable": True, "details": {"count": done}})
+            unsearched.update(response.get("unsearched", ()))
             if response["next"] is None:
-                return done
+                break
             body["after"] = response["next"]
+
+        if servers := sorted(unsearched):
+            message = f"{done} jobs were found, but the archives of {', '.join(servers)} couldn't be searched; repeat the call"
+            details = {"count": done, "unsearched": servers}
+            raise ApiError(
+                503, {"error": message, "code": "not_ready", "retryable": True, "applied": "unknown", "details": details}
+            )
+        return done
 
     async def set_schedule(self, name: str, payload: Any = None, **options: Unpack[ScheduleOptions]) -> Schedule:
         """Have jobs added at certain times, from now on as this says: `set_schedule("report", cron="0 3 * * *")`."""
@@ -641,9 +655,13 @@ class AsyncClient:
         """Create or configure a queue. Other settings stay unchanged."""
         return Queue.of(await self._request("PUT", queue_path(name), as_settings(settings) | {"request_id": new_id()}))
 
-    async def pause_queue(self, name: str) -> None:
-        """Pause a queue: it accepts jobs, but workers get none."""
-        await self.set_queue(name, paused=True)
+    async def pause_queue(self, name: str, duration: Seconds | None = None) -> None:
+        """Pause a queue: it accepts jobs, but workers get none. With `duration`, the queue must exist, and resumes itself."""
+        if duration is None:
+            await self.set_queue(name, paused=True)
+        else:
+            body = {"for_ms": milliseconds("duration", duration), "request_id": new_id()}
+            await self._request("POST", f"{queue_path(name)}/pause", body)
 
     async def resume_queue(self, name: str) -> None:
         """Resume a paused queue."""

@@ -35,6 +35,7 @@ from ._output_capture import capture_output
 from ._path import changed_names
 from ._results import StoredResult, stored
 from ._signatures import bound, by_parameter, kind_of, signature_of
+from ._tags import COST_TAG
 from ._task_schedules import is_scheduled, setting_schedules
 from ._tracing import Tracer, with_trace_tags
 from ._validation import problem_of
@@ -478,7 +479,7 @@ class App:
             return job
         tags, own = {name: value for hook in self._tags.all for name, value in hook().items()}, dict(job.get("tags") or {})
         if (parent := running_job()) is not None:
-            for name in ("unique", "schedule", PARENT_TAG):
+            for name in ("unique", "schedule", PARENT_TAG, COST_TAG):
                 if tags.get(name) == parent.job.tags.get(name):
                     tags.pop(name, None)
         tags = with_trace_tags(tags, self._tracers.values())

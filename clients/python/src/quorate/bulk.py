@@ -41,6 +41,8 @@ class JobFilter(TypedDict, total=False):
     ended_since: datetime
     #: They ended before this.
     ended_before: datetime
+    #: Whether to search the archive too. Only for `list`, `count` and `discard_all`.
+    archived: bool
 
 
 class JobChanges(TypedDict, total=False):
@@ -110,6 +112,8 @@ def as_query(filter: Mapping[str, Any]) -> str:
     if "ids" in filter:
         raise TypeError("ids is only for calls that change jobs; use `get` to read a job")
     where = as_where(filter)
+    if "archived" in where:
+        where["archived"] = str(where["archived"]).lower()
     where["tag"] = [f"{key}:{value}" for key, value in where.pop("tags", {}).items()]
     return urlencode(where, doseq=True, quote_via=quote)
 

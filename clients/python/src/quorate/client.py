@@ -113,23 +113,36 @@ class Claimed:
         run(self._claimed.complete(result, then=then))
 
     def fail(
-        self, error: str, *, retry: bool = True, retry_in: Seconds | None = None, pause_share: Seconds | None = None
+        self,
+        error: str,
+        *,
+        retry: bool = True,
+        retry_in: Seconds | None = None,
+        pause_share: Seconds | None = None,
+        pause_queue: Seconds | None = None,
     ) -> None:
         """End the attempt. The job is tried again after its backoff or `retry_in`, unless `retry` is false.
 
-        `pause_share` is as for `release`.
+        `pause_share` and `pause_queue` are as for `release`.
         """
-        run(self._claimed.fail(error, retry=retry, retry_in=retry_in, pause_share=pause_share))
+        run(self._claimed.fail(error, retry=retry, retry_in=retry_in, pause_share=pause_share, pause_queue=pause_queue))
 
     def release(
-        self, delay: Seconds = 0, *, pause_share: Seconds | None = None, reason: str | None = None, unstarted: bool = False
+        self,
+        delay: Seconds = 0,
+        *,
+        pause_share: Seconds | None = None,
+        pause_queue: Seconds | None = None,
+        reason: str | None = None,
+        unstarted: bool = False,
     ) -> None:
         """Requeue the job, to run again after `delay`. The attempt does not count.
 
-        With `pause_share`, no job of this job's share and queue starts for that long, up to 24 hours. The job's history
-        shows `reason`. Set `unstarted` only if no work on the job has begun: the claim then doesn't count against rate limits.
+        With `pause_share`, no job of this job's share and queue starts for that long, up to 24 hours. `pause_queue` does
+        the same for the whole queue. The job's history shows `reason`. Set `unstarted` only if no work on the job has begun:
+        the claim then doesn't count against rate limits.
         """
-        run(self._claimed.release(delay, pause_share=pause_share, reason=reason, unstarted=unstarted))
+        run(self._claimed.release(delay, pause_share=pause_share, pause_queue=pause_queue, reason=reason, unstarted=unstarted))
 
     def progress(self, progress: Any) -> None:
         """Report how far the job is: any JSON of up to 256 KiB."""
@@ -432,7 +445,11 @@ class Client:
         return run(self._client.cancel_all(**filter))
 
     def discard_all(self, **filter: Unpack[JobFilter]) -> int:
-        """Let go of the jobs that failed and are kept as dead letters, and return how many."""
+        """Erase the jobs that failed, or have ended in another `state`, and return how many.
+
+        With another `state`, it also erases archived jobs. If a server's archive couldn't be searched, it erases the rest,
+        and raises `ApiError` with `details["unsearched"]` and `details["count"]`. Repeat the call when that server is back.
+        """
         return run(self._client.discard_all(**filter))
 
     def change_all(self, changes: JobChanges, **filter: Unpack[JobFilter]) -> int:
@@ -515,9 +532,9 @@ class Client:
         """Create or configure a queue. Other settings stay unchanged."""
         return run(self._client.set_queue(name, **settings))
 
-    def pause_queue(self, name: str) -> None:
-        """Pause a queue: it accepts jobs, but workers get none."""
-        run(self._client.pause_queue(name))
+    def pause_queue(self, name: str, duration: Seconds | None = None) -> None:
+        """Pause a queue: it accepts jobs, but workers get none. With `duration`, the queue must exist, and resumes itself."""
+        run(self._client.pause_queue(name, duration))
 
     def resume_queue(self, name: str) -> None:
         """Resume a paused queue."""

@@ -180,19 +180,30 @@ class Retry(Exception):
     """Raise this in a worker's function to have the job tried again `after` that many seconds. The attempt counts.
 
     With `pause_share`, no job of this job's share and queue starts for that many seconds, up to 24 hours.
+    `pause_queue` does the same for the whole queue.
     """
 
     #: For subclasses that don't call `__init__`.
     pause_share: Seconds | None = None
+    pause_queue: Seconds | None = None
 
     @checks_options
-    def __init__(self, reason: str = "", *, after: Seconds | None = None, pause_share: Seconds | None = None) -> None:
+    def __init__(
+        self,
+        reason: str = "",
+        *,
+        after: Seconds | None = None,
+        pause_share: Seconds | None = None,
+        pause_queue: Seconds | None = None,
+    ) -> None:
         super().__init__(reason)
         # A wrong time raises within the job's function, so the job's error shows the line.
         if after is not None:
             milliseconds("after", after)
-        as_pause(pause_share)
+        as_pause(pause_share, pause_queue)
         #: Seconds for which the job's share is paused; `None` or 0: no pause.
         self.pause_share = pause_share
+        #: The same for the job's queue.
+        self.pause_queue = pause_queue
         #: Seconds until the next attempt; `None`: by the job's backoff.
         self.after = after

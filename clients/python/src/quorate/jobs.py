@@ -10,7 +10,7 @@ from ._base_errors import result_omitted
 from ._multidicts import checked_multidicts, has_multidicts
 from ._options import check_options
 from ._retry_for import retry_policy
-from ._tags import fit_trace_tags
+from ._tags import fit_trace_tags, option_tags
 from ._unique import key_of
 from .children import Counts
 from .saved import SavedSummary
@@ -25,8 +25,8 @@ State = Literal["scheduled", "blocked", "pending", "claimed", "running", "comple
 #: The states in which a job has ended.
 ENDED: frozenset[str] = frozenset({"completed", "failed", "cancelled", "expired"})
 
-#: The longest pause that a worker can give a share, ms.
-_SHARE_PAUSE_MAX = 24 * 3600 * 1000
+#: The longest pause that a worker can give a share or a queue, ms.
+_PAUSE_MAX = 24 * 3600 * 1000
 
 
 class Backoff(TypedDict, total=False):
@@ -47,7 +47,7 @@ class JobOptions(TypedDict, total=False):
     #: nothing is added, and the handle is that job's.
     unique: str | bool
     #: Requires `unique`. `skip` (default) merges into any such job. `follow` merges only into a job that hasn't started.
-    #: `replace` is like `follow`, and gives that job this payload and delay.
+    #: `replace` is like `follow`, and gives that job this payload, cost and delay.
     on_duplicate: Literal["skip", "follow", "replace"]
     #: The queue that it waits in.
     queue: str
@@ -85,6 +85,8 @@ class JobOptions(TypedDict, total=False):
     run_max: Seconds
     #: Whose it is: shares take turns, however many jobs each has. A queue can limit each share.
     share: str
+    #: How much each start counts towards the rates of its queue and its share, for example its tokens. Default: 1.
+    cost: int
     #: If this makes the queue: whether only workers that name it get its jobs.
     private: bool
 
@@ -115,12 +117,16 @@ def milliseconds(name: str, span: Seconds) -> int:
     return round(seconds * 1000)
 
 
-def as_pause(pause_share: Seconds | None) -> dict[str, int]:
-    """Return the field of `fail` and `release` that pauses a share; none for 0. Raises `ValueError` if it is out of range."""
-    pause = 0 if pause_share is None else milliseconds("pause_share", pause_share)
-    if not 0 <= pause <= _SHARE_PAUSE_MAX:
-        raise ValueError(f"pause_share must be from 0 to {_SHARE_PAUSE_MAX // 1000} seconds (24 hours), got {pause_share!r}")
-    return {"pause_share_ms": pause} if pause else {}
+def as_pause(pause_share: Seconds | None, pause_queue: Seconds | None) -> dict[str, int]:
+    """Return the pause fields of `fail` and `release`; none for 0. Raises `ValueError` if a pause is out of range."""
+    fields = {}
+    for name, span in (("pause_share", pause_share), ("pause_queue", pause_queue)):
+        pause = 0 if span is None else milliseconds(name, span)
+        if not 0 <= pause <= _PAUSE_MAX:
+            raise ValueError(f"{name} must be from 0 to {_PAUSE_MAX // 1000} seconds (24 hours), got {span!r}")
+        if pause:
+            fields[f"{name}_ms"] = pause
+    return fields
 
 
 def since_epoch(name: str, at: datetime) -> int:
@@ -194,7 +200,7 @@ def as_sent(payload: Any, options: Mapping[str, Any]) -> dict[str, Any]:
         del body["unique"]
         body.pop("on_duplicate", None)
     if "tags" in body and isinstance(body["tags"], Mapping):
-        body["tags"] = fit_trace_tags(body["tags"], reserved="unique" if "unique" in body else None)
+        body["tags"] = fit_trace_tags(body["tags"], reserved=option_tags(body))
     return body
 
 
@@ -241,6 +247,8 @@ class Job:
     waiting_for: str | None = None
     #: Why its result couldn't be stored, although it completed.
     result_omitted: str | None = None
+    #: Whether it comes from the archive, so that it can't be retried or changed.
+    archived: bool = False
 
     @property
     def attempts(self) -> list[Attempt]:
@@ -280,6 +288,7 @@ class Job:
             "dead_letter_of",
             "waiting_for",
             "result_omitted",
+            "archived",
         )
         known = {name: raw[name] for name in same if raw.get(name) is not None}
         if "result_omitted" in known:

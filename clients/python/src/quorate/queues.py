@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from typing import Any, TypedDict
 from urllib.parse import quote
 
@@ -15,10 +16,14 @@ class QueueSettings(TypedDict, total=False):
     paused: bool
     #: Whether only workers that name the queue get its jobs.
     private: bool
-    #: How many jobs may run at once, and how many may start per second.
+    #: How many jobs may run at once.
     max_leased: int | None
+    #: How much the jobs that start within any `rate_period` (default: 1 s) may cost. A job's default cost is 1.
+    rate: int | None
+    rate_period: Seconds | None
+    #: The same as `rate` without a period.
     rate_per_second: int | None
-    #: The same for each share (tenant key), with the period of its rate.
+    #: The same limits for each share (tenant key).
     share_max_leased: int | None
     share_rate: int | None
     share_rate_period: Seconds | None
@@ -36,7 +41,7 @@ class QueueSettings(TypedDict, total=False):
     reserve_after: Seconds | None
 
 
-_SPANS = ("share_rate_period", "default_lease", "max_age", "reserve_after")
+_SPANS = ("rate_period", "share_rate_period", "default_lease", "max_age", "reserve_after")
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +57,12 @@ class Queue:
     #: The whole response, with the names of the HTTP API.
     raw: Mapping[str, Any] = field(repr=False)
 
+    @property
+    def paused_until(self) -> datetime | None:
+        """The end of its timed pause, if it has one. `paused` is only for a pause without an end."""
+        until = self.raw.get("paused_until_ms")
+        return None if until is None else datetime.fromtimestamp(until / 1000, UTC)
+
     @classmethod
     def of(cls, raw: Mapping[str, Any]) -> Queue:
         """Read a queue of the HTTP API."""
@@ -66,6 +77,8 @@ def as_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
     for name, value in settings.items():
         check_options([name], QueueSettings.__annotations__, "a queue")
         body |= {f"{name}_ms": None if value is None else milliseconds(name, value)} if name in _SPANS else {name: value}
+    if "rate" in body and body["rate"] == body.get("rate_per_second"):
+        body.pop("rate_per_second", None)  # `Queue.settings` has both names, but a server accepts only one.
     return body
 
 

@@ -35,6 +35,7 @@ from ._json import encoded
 from ._lifecycle import WorkerHook, run_hook, run_stop_hooks
 from ._logs import enable_logger, log, log_failure, log_for, log_started, log_startup
 from ._path import changed_names
+from ._pauses import Pause
 from ._presence import Announcer, check_queues, keep_touching
 from ._results import StoredResult, stored
 from ._shared_memory import PendingClaim
@@ -283,8 +284,8 @@ class _WorkerRun:
         self._renew_timer: asyncio.TimerHandle | None = None
         self._ready: deque[AsyncClaimed] = deque()
         self._under_way: dict[asyncio.Task[None], AsyncClaimed] = {}
-        #: The calls that pause a share, while the worker may hold jobs from before them. The threads of functions add to it.
-        self._pauses: dict[Future[None], AsyncClaimed] = {}
+        #: The calls that pause jobs, while the worker may hold jobs from before them. The threads of functions add to it.
+        self._pauses: dict[Future[None], Pause] = {}
         #: Jobs whose end or release is being reported.
         self._reports: dict[asyncio.Task[None], AsyncClaimed] = {}
         #: While completions wait for each other: the event that sends them.
@@ -535,16 +536,16 @@ class _WorkerRun:
         await _release(ready, _STOPPING)
 
     def _release_paused(self) -> None:
-        """Requeue the prefetched jobs of paused shares."""
-        for call, pausing in self._pauses.copy().items():
-            # A claim that is on its way may bring more jobs of the share.
-            if call.done() and not (self._is_claiming and pausing.share):
+        """Requeue the prefetched jobs of paused shares and queues."""
+        for call, pause in self._pauses.copy().items():
+            if call.done() and not (self._is_claiming and pause.is_active):
                 del self._pauses[call]
-            for job in [it for it in self._ready if (it.queue, it.share) == (pausing.queue, pausing.share)]:
-                task = asyncio.create_task(_release_after(call, job))
-                self._reports[task] = job
-                self._ready.remove(job)
-                task.add_done_callback(self._end)
+            for job in list(self._ready):
+                if reason := pause.reason_for(job.queue, job.share):
+                    task = asyncio.create_task(_release_after(call, job, reason))
+                    self._reports[task] = job
+                    self._ready.remove(job)
+                    task.add_done_callback(self._end)
 
     def _begin(self) -> None:
         """Start as many jobs as there are free slots."""
@@ -704,7 +705,7 @@ class _WorkerRun:
 
     async def _settle(self, job: AsyncClaimed, result: StoredResult, error: BaseException | None) -> None:
         """Free a job's slot, and report its end."""
-        if isinstance(error, Retry) and error.pause_share:
+        if isinstance(error, Retry) and (error.pause_share or error.pause_queue):
             # The slot stays taken until the servers know the pause.
             await self._report(job, result, error)
             return
@@ -853,10 +854,10 @@ def _cannot_wait(job: AsyncClaimed) -> bool:
     return bool(job.attempt == job._max_attempts or job._raw["lease_expires_in_ms"] < _SHORT_LEASE * 1000)
 
 
-async def _release_after(pause: Future[None], job: AsyncClaimed) -> None:
-    """Requeue a job once its share is paused. Before that, another worker could start it."""
+async def _release_after(pause: Future[None], job: AsyncClaimed, reason: str) -> None:
+    """Requeue a job once its share or queue is paused. Before that, another worker could start it."""
     await asyncio.wrap_future(pause)
-    await _release([job], "a share was paused")
+    await _release([job], reason)
 
 
 async def _release(jobs: list[AsyncClaimed], reason: str) -> None:

@@ -12,7 +12,7 @@ from ..jobs import merged_options, milliseconds
 
 _ENTRY = ("BACKEND", "QUEUES", "OPTIONS")
 _CLIENT = ("addresses", "access_token", "access_token_file", "ca_file", "timeout")
-_JOB = ("max_attempts", "retry_for", "backoff", "run_max", "lease", "expires_in", "group", "share", "needs", "tags")
+_JOB = ("max_attempts", "retry_for", "backoff", "run_max", "lease", "expires_in", "group", "share", "cost", "needs", "tags")
 #: The options that belong to a task's function, not to its jobs.
 WORKFLOW_OPTIONS = ("workflow", "changed", "strict")
 _OPTIONS = (*_CLIENT, *_JOB, "enqueue_on_commit", "database", "outbox", "tasks")
