@@ -60,7 +60,7 @@ const WHO: &[(&str, &str)] = &[
         "admin",
         "GET /audit, GET /tokens, POST /tokens, DELETE /tokens/{name}, POST /cluster/add, POST /cluster/remove, \
          POST /cluster/replace, POST /cluster/close, POST /cluster/open, POST /election/transfer, POST /election/start, POST /admin/shutdown, \
-         GET /admin/config, POST /admin/config, POST /admin/reload, POST /admin/snapshot",
+         GET /admin/config, POST /admin/config, POST /admin/reload, POST /admin/snapshot, POST /admin/compact",
     ),
     ("backup admin", "GET /admin/backup, POST /admin/backup/confirm"),
 ];
