@@ -3,14 +3,15 @@
 //! Two files in the directory don't belong to sled. `opening` has one byte for each opening that did
 //! not finish. After two unfinished openings there is no third try, whatever ended them (perhaps a lack
 //! of memory, because damaged lengths ask for too much). `failed` has the reason why the archive was
-//! given up while it was in use.
+//! given up while it was in use. The folder `copy` has a rewritten archive that isn't complete yet.
 
 use std::{
-    fs::{self, DirBuilder, OpenOptions},
+    fs::{self, DirBuilder, File, OpenOptions, TryLockError},
     io::{self, ErrorKind, Write as _},
     os::unix::fs::{DirBuilderExt as _, MetadataExt as _},
     path::{Path, PathBuf},
     sync::{Arc, atomic::AtomicU64},
+    time::{Duration, Instant},
 };
 
 use super::{
@@ -20,6 +21,12 @@ use super::{
 
 const OPENING: &str = "opening";
 const FAILED: &str = "failed";
+const COPY: &str = "copy";
+/// The file that sled keeps locked until its threads have ended.
+const LOCKED: &str = "db";
+/// How long to wait for that lock, and the pause between two tries.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
+const CLOSE_PAUSE: Duration = Duration::from_millis(10);
 /// After this many unfinished openings the archive isn't opened again.
 const OPENINGS_MAX: u64 = 2;
 
@@ -63,11 +70,60 @@ fn try_open(
     let failed = |error| ArchiveError::of_io("cannot make it", &error);
     // The archive has payloads and results, and sled makes its files readable by all.
     DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(failed)?;
+    remove_copy(directory);
     let opening = directory.join(OPENING);
     note(&opening).map_err(failed)?;
     let opened = Store::open(directory, Arc::clone(unreadable))?;
     fs::remove_file(&opening).map_err(failed)?;
     Ok(opened)
+}
+
+/// Creates an empty store for a rewritten archive. It is inside the directory, which may be on a disk of its own.
+pub(super) fn open_copy(directory: &Path) -> Result<(Store, StoredJobTotals), ArchiveError> {
+    let copy = directory.join(COPY);
+    remove(&copy).map_err(|error| ArchiveError::of_io("cannot remove an old copy", &error))?;
+    Store::open(&copy, Arc::default())
+}
+
+/// Removes a copy that isn't needed. If that fails, the next rewrite reports it.
+pub(super) fn remove_copy(directory: &Path) {
+    let _ = remove(&directory.join(COPY));
+}
+
+/// Replaces the archive with its complete copy, once both are closed, and deletes an archive that was set aside. A crash meanwhile
+/// may lose the archive.
+pub(super) fn replace_with_copy(directory: &Path) -> io::Result<()> {
+    let copy = directory.join(COPY);
+    wait_until_closed(directory)?;
+    wait_until_closed(&copy)?;
+
+    for entry in fs::read_dir(directory)? {
+        let path = entry?.path();
+        if path != copy {
+            remove(&path)?;
+        }
+    }
+    for entry in fs::read_dir(&copy)? {
+        let entry = entry?;
+        fs::rename(entry.path(), directory.join(entry.file_name()))?;
+    }
+
+    remove(&copy)?;
+    remove(&aside_of(directory))?;
+    File::open(directory)?.sync_all()
+}
+
+fn wait_until_closed(directory: &Path) -> io::Result<()> {
+    let file = File::open(directory.join(LOCKED))?;
+    let deadline = Instant::now() + CLOSE_TIMEOUT;
+    loop {
+        match file.try_lock() {
+            Err(TryLockError::WouldBlock) if Instant::now() < deadline => {
+                std::thread::sleep(CLOSE_PAUSE);
+            }
+            locked => return locked.map_err(io::Error::from),
+        }
+    }
 }
 
 /// Adds a byte to `opening`, and syncs it to the disk before the opening begins.

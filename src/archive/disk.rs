@@ -5,6 +5,7 @@ use std::{
     sync::{
         Arc, Condvar, Mutex, MutexGuard,
         atomic::{AtomicBool, AtomicU64, Ordering},
+        mpsc,
     },
     thread,
     time::Duration,
@@ -18,13 +19,23 @@ use super::{
     writer,
 };
 use crate::{
-    node::{Archive, ArchiveQuery, ArchiveStatus, ArchiveUnavailable, DiskMeter, RemovedJob},
-    queue::{JobId, JobView},
+    node::{
+        Archive, ArchivePage, ArchivePosition, ArchiveQuery, ArchiveSearch, ArchiveStatus,
+        ArchiveUnavailable, DiskMeter, RemovedJob,
+    },
+    queue::{ErasedJobs, JobId, JobView},
 };
 
 /// The most jobs that may wait to be written: as many jobs as ten log entries remove from the
 /// state.
 const WAITING_JOBS_MAX: usize = 20_000;
+/// How long a search waits for the jobs that aren't written yet.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// How long a caller waits for a compaction.
+const COMPACTION_TIMEOUT: Duration = Duration::from_hours(1);
+
+/// Takes the result of a compaction to its caller.
+pub(super) type CompactionReply = mpsc::Sender<Result<(), ArchiveError>>;
 
 /// The archive's directory and limits.
 #[derive(Debug, Clone)]
@@ -58,6 +69,9 @@ pub(super) struct Shared {
     pub(super) allowed_bytes: AtomicU64,
     /// Whether the files are to be deleted.
     pub(super) must_delete: AtomicBool,
+    erased: Mutex<ErasedJobs>,
+    /// The caller of a compaction that the writer hasn't begun yet.
+    compaction: Mutex<Option<CompactionReply>>,
     state: Mutex<StoreState>,
     /// Whether the writer is running. `ended` is notified when it stops.
     is_writing: Mutex<bool>,
@@ -94,6 +108,8 @@ impl DiskArchive {
             unreadable: Arc::default(),
             allowed_bytes: AtomicU64::new(u64::MAX),
             must_delete: AtomicBool::default(),
+            erased: Mutex::default(),
+            compaction: Mutex::default(),
             state: Mutex::new(StoreState::Closed),
             is_writing: Mutex::new(false),
             ended: Condvar::new(),
@@ -168,11 +184,38 @@ impl Archive for DiskArchive {
     }
 
     fn find(&self, id: &JobId) -> Result<Option<JobView>, ArchiveUnavailable> {
-        self.read(|store| store.find(id))
+        let found = self.read(|store| store.find(id))?;
+        Ok(found.filter(|job| !self.shared.erased().contains(job.number)))
     }
 
     fn history(&self, wanted: &ArchiveQuery) -> Result<Vec<JobView>, ArchiveUnavailable> {
-        self.read(|store| store.history(wanted))
+        self.read(|store| store.history(wanted, &self.shared.erased()))
+    }
+
+    fn search(&self, search: &ArchiveSearch) -> Result<ArchivePage<JobView>, ArchiveUnavailable> {
+        self.shared.store()?;
+        let is_first = search.after == ArchivePosition::start(search.filter.order);
+        if is_first && !self.shared.write_queue.wait_until_finished(CATCH_UP_TIMEOUT) {
+            return Err(ArchiveUnavailable("the archive is behind".to_owned()));
+        }
+        self.read(|store| store.search(search, &self.shared.erased()))
+    }
+
+    fn erase(&self, erased: ErasedJobs) {
+        *self.shared.erased.lock().expect(UNPOISONED) = erased;
+    }
+
+    fn compact(&self) -> Result<(), ArchiveUnavailable> {
+        let (reply, result) = mpsc::channel();
+        *self.shared.compaction.lock().expect(UNPOISONED) = Some(reply);
+        if let StoreState::Off(reason) = &*self.shared.state() {
+            return Err(ArchiveUnavailable(reason.clone()));
+        }
+
+        match result.recv_timeout(COMPACTION_TIMEOUT) {
+            Ok(result) => result.map_err(|error| ArchiveUnavailable(error.to_string())),
+            Err(_) => Err(ArchiveUnavailable("the archive's compaction didn't finish".to_owned())),
+        }
     }
 
     fn status(&self) -> ArchiveStatus {
@@ -234,9 +277,17 @@ impl Shared {
         *self.state() = StoreState::Open(store);
     }
 
-    /// Closes and deletes the files.
-    pub(super) fn delete(&self) {
-        tracing::warn!("deleting the archive of finished jobs, because the queue needs its space");
+    pub(super) fn erased(&self) -> ErasedJobs {
+        self.erased.lock().expect(UNPOISONED).clone()
+    }
+
+    /// The caller of a compaction, if one waits.
+    pub(super) fn take_compaction(&self) -> Option<CompactionReply> {
+        self.compaction.lock().expect(UNPOISONED).take()
+    }
+
+    /// Makes the archive unreadable until it is opened again. The files are closed once the last read has ended.
+    pub(super) fn close(&self) {
         let mut state = self.state();
         let open = matches!(*state, StoreState::Open(_));
         let closed = open.then(|| std::mem::replace(&mut *state, StoreState::Closed));
@@ -246,6 +297,12 @@ impl Shared {
             drop(closed);
             Ok(())
         });
+    }
+
+    /// Closes and deletes the files.
+    pub(super) fn delete(&self) {
+        tracing::warn!("deleting the archive of finished jobs, because the queue needs its space");
+        self.close();
         directory::delete(&self.options.directory);
         self.must_delete.store(false, Ordering::Relaxed);
     }
@@ -279,6 +336,7 @@ impl Shared {
         }
         let before = std::mem::replace(&mut *state, StoreState::Off(reason.to_owned()));
         drop(state);
+        drop(self.take_compaction());
         // An error while closing the files changes nothing any more.
         let _ = guarded(|| {
             drop(before);

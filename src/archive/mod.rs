@@ -1,7 +1,7 @@
 //! Finished jobs that have left the replicated state, stored in sled, only on this node's disk.
 //!
 //! ```text
-//!   apply ─▶ offer ─▶ WriteQueue (bounded) ─▶ writer thread ─▶ Store (sled) ─▶ find · history ─▶ readers
+//!   apply ─▶ offer ─▶ WriteQueue (bounded) ─▶ writer thread ─▶ Store (sled) ─▶ find · search ─▶ readers
 //!              └─ full: dropped, counted            │             └─ error or panic: the archive is off
 //!                                                   └─ directory: a damaged one is set aside
 //! ```
@@ -12,6 +12,7 @@ mod directory;
 mod disk;
 mod error;
 mod record;
+mod rewrite;
 #[cfg(test)]
 mod samples;
 mod store;

@@ -23,6 +23,8 @@ use crate::queue::{
 const FORMAT: u16 = 1;
 /// The format of a moved dead letter: the name of its source queue follows the record.
 const DEAD_LETTER_FORMAT: u16 = 2;
+/// The format of a job with a share: its optional source queue and its share follow the record.
+const SHARE_FORMAT: u16 = 3;
 const FORMAT_BYTES: usize = 2;
 /// The longest record: a job with the largest payload, result, progress and errors, and space to grow.
 pub(super) const RECORD_BYTES_MAX: usize = 32 << 20;
@@ -37,7 +39,7 @@ pub(super) enum RecordError {
         bytes: usize,
     },
     /// Another version wrote the record.
-    #[error("this version reads formats up to {DEAD_LETTER_FORMAT}, not {found}")]
+    #[error("this version reads formats up to {SHARE_FORMAT}, not {found}")]
     UnknownFormat {
         /// The number found.
         found: u16,
@@ -90,10 +92,16 @@ fn layout() -> impl bincode::Options {
 /// Encodes a finished job.
 pub(super) fn encode(mut job: JobView) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(job.payload.bytes.len() + 512);
-    let body = match job.dead_letter_of.take() {
-        None => layout().serialize_into(&mut bytes, &(FORMAT, JobRecord::of(job))),
-        Some(source) => {
-            layout().serialize_into(&mut bytes, &(DEAD_LETTER_FORMAT, JobRecord::of(job), source))
+    let share = job.conditions.share.take();
+    let source = job.dead_letter_of.take();
+    let record = JobRecord::of(job);
+    let body = match (share, source) {
+        (None, None) => layout().serialize_into(&mut bytes, &(FORMAT, record)),
+        (None, Some(source)) => {
+            layout().serialize_into(&mut bytes, &(DEAD_LETTER_FORMAT, record, source))
+        }
+        (Some(share), source) => {
+            layout().serialize_into(&mut bytes, &(SHARE_FORMAT, record, source, share))
         }
     };
     body.expect("plain values in memory always encode");
@@ -112,6 +120,11 @@ pub(super) fn decode(bytes: &[u8]) -> Result<JobView, RecordError> {
         FORMAT => layout.deserialize(body).map(JobRecord::into_view),
         DEAD_LETTER_FORMAT => layout.deserialize(body).map(|(record, source)| JobView {
             dead_letter_of: Some(source),
+            ..JobRecord::into_view(record)
+        }),
+        SHARE_FORMAT => layout.deserialize(body).map(|(record, source, share)| JobView {
+            dead_letter_of: source,
+            conditions: Conditions { share: Some(share), ..Conditions::default() },
             ..JobRecord::into_view(record)
         }),
         found => return Err(RecordError::UnknownFormat { found }),
@@ -170,8 +183,7 @@ impl JobRecord {
             run_at: None,
             lease: None,
             finished_at: self.finished_at,
-            // The archive doesn't store conditions and edits, because a finished job doesn't need
-            // them.
+            // A finished job needs no edits, and of its conditions only the share.
             conditions: Conditions::default(),
             edits: Vec::new(),
             dead_letter_of: None,

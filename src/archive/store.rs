@@ -15,6 +15,7 @@
 //! Jobs that arrive together share one entry and one record: see [`blocks`].
 
 mod blocks;
+mod scan;
 
 use std::{
     fmt,
@@ -34,8 +35,8 @@ use super::{
     record,
 };
 use crate::{
-    node::ArchiveQuery,
-    queue::{ClockMs, JobId, JobNumber, JobState, JobView},
+    node::{ArchivePosition, ArchiveQuery},
+    queue::{ClockMs, ErasedJobs, JobId, JobNumber, JobState, JobView},
 };
 
 /// The size of sled's cache in memory, bytes.
@@ -78,7 +79,7 @@ impl fmt::Debug for Store {
 }
 
 /// A job, ready to be written.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct EncodedJob {
     key: Key,
     state: u8,
@@ -94,6 +95,10 @@ impl EncodedJob {
             id: job.id.clone(),
             record: record::encode(job),
         }
+    }
+
+    pub(super) fn position(&self) -> ArchivePosition {
+        ArchivePosition(u128::from_be_bytes(self.key))
     }
 
     fn entry(&self) -> IndexEntry<'_> {
@@ -254,13 +259,19 @@ impl Store {
     }
 
     /// The jobs that match the query, starting with the job that left the state last.
-    pub(super) fn history(&self, wanted: &ArchiveQuery) -> Result<Vec<JobView>, ArchiveError> {
+    pub(super) fn history(
+        &self,
+        wanted: &ArchiveQuery,
+        erased: &ErasedJobs,
+    ) -> Result<Vec<JobView>, ArchiveError> {
         let states: Vec<u8> = wanted.states.iter().map(|state| state_tag(*state)).collect();
         let is_wanted = |job: &ListedJob<'_>| {
             let seen = wanted.except.get(&number_in(job.key));
             (states.is_empty() || states.contains(&job.entry.state))
+                && !erased.contains(number_in(job.key))
                 && seen.is_none_or(|id| id.as_str().as_bytes() != job.entry.id)
         };
+        let is_visible = |job: &JobView| wanted.reach.as_ref().is_none_or(|it| it.has(&job.queue));
         guarded(|| {
             let (mut jobs, mut bytes, mut scanned) = (Vec::new(), 0, 0);
             for entry in self.order.iter().rev() {
@@ -272,14 +283,17 @@ impl Store {
                 scanned += listed.len();
                 let mut record = Vec::new();
                 for job in listed.into_iter().rev().filter(is_wanted) {
-                    bytes += job.entry.record_bytes;
-                    if jobs.len() >= wanted.limit || bytes > wanted.bytes_max && !jobs.is_empty() {
+                    let is_too_large = bytes + job.entry.record_bytes > wanted.bytes_max;
+                    if jobs.len() >= wanted.limit || is_too_large && !jobs.is_empty() {
                         return Ok(jobs);
                     }
                     if record.is_empty() {
                         record = self.read(&key, &heading)?;
                     }
-                    jobs.extend(self.decode(&record, &job));
+                    if let Some(view) = self.decode(&record, &job).filter(is_visible) {
+                        bytes += job.entry.record_bytes;
+                        jobs.push(view);
+                    }
                 }
             }
             Ok(jobs)

@@ -17,6 +17,8 @@ const JOB_BYTES: usize = 512;
 pub(super) struct WriteQueue {
     waiting: Mutex<QueueState>,
     changed: Condvar,
+    /// Notified when the writer has finished with jobs.
+    progressed: Condvar,
     jobs_max: usize,
     bytes_max: usize,
 }
@@ -26,6 +28,9 @@ struct QueueState {
     jobs: VecDeque<RemovedJob>,
     bytes: usize,
     is_closed: bool,
+    /// How many jobs were ever taken, and how many of them the writer has finished with.
+    taken: usize,
+    finished: usize,
 }
 
 /// The result of [`WriteQueue::take`].
@@ -39,7 +44,8 @@ pub(super) enum NextBatch {
 
 impl WriteQueue {
     pub(super) fn bounded(jobs_max: usize, bytes_max: usize) -> Self {
-        Self { waiting: Mutex::default(), changed: Condvar::new(), jobs_max, bytes_max }
+        let (waiting, changed, progressed) = Default::default();
+        Self { waiting, changed, progressed, jobs_max, bytes_max }
     }
 
     /// Accepts jobs as long as there is space. Returns the number of rejected jobs.
@@ -76,7 +82,24 @@ impl WriteQueue {
         let count = waiting.jobs.len().min(most);
         let jobs: Vec<_> = waiting.jobs.drain(..count).collect();
         waiting.bytes -= jobs.iter().map(|job| bytes_of(&job.job)).sum::<usize>();
+        waiting.taken += count;
         NextBatch::Jobs(jobs)
+    }
+
+    /// Notes that all jobs that were taken are written or dropped.
+    pub(super) fn finish_taken(&self) {
+        let mut waiting = self.lock();
+        waiting.finished = waiting.taken;
+        self.progressed.notify_all();
+    }
+
+    /// Waits until the writer has finished with the jobs that were offered so far. Returns `false` after the timeout.
+    pub(super) fn wait_until_finished(&self, timeout: Duration) -> bool {
+        let waiting = self.lock();
+        let offered = waiting.taken + waiting.jobs.len();
+        let waited =
+            self.progressed.wait_timeout_while(waiting, timeout, |it| it.finished < offered);
+        !waited.expect(UNPOISONED).1.timed_out()
     }
 
     /// Accepts no more jobs. Waiting jobs can still be taken.

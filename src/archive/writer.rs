@@ -7,8 +7,9 @@ use std::{
 
 use super::{
     directory,
-    disk::{Options, Shared},
+    disk::{CompactionReply, Options, Shared},
     error::ArchiveError,
+    rewrite::Rewrite,
     store::{EncodedJob, Store, StoredJobTotals},
     write_queue::NextBatch,
 };
@@ -31,16 +32,27 @@ const FLUSH_EVERY: Duration = Duration::from_secs(1);
 
 /// Opens the archive and writes jobs until no more come or an error occurs.
 pub(super) fn run(shared: &Shared) {
+    let directory = &shared.options.directory;
+    // A compaction's caller gets its result once the archive can be read again.
+    let mut compacted: Option<(CompactionReply, Result<(), ArchiveError>)> = None;
     loop {
-        let opened = directory::open(&shared.options.directory, &shared.unreadable);
-        let written = opened.and_then(|(store, totals)| {
+        let written = directory::open(directory, &shared.unreadable).and_then(|(store, totals)| {
             let store = Arc::new(store);
             shared.publish(totals);
             shared.open(Arc::clone(&store));
-            Writer { shared, store, totals, flushed_at: Instant::now(), has_space: true }.write()
+            if let Some((reply, result)) = compacted.take() {
+                drop(reply.send(result));
+            }
+            Writer::new(shared, store, totals).write()
         });
         match written {
             Ok(StopReason::SpaceNeeded) => shared.delete(),
+            Ok(StopReason::Rewritten(reply)) => {
+                shared.close();
+                let replaced = directory::replace_with_copy(directory);
+                let result = replaced.map_err(|it| ArchiveError::of_io("cannot replace it", &it));
+                compacted = Some((reply, result));
+            }
             Ok(StopReason::Closed) => {
                 shared.turn_off("the node is stopping");
                 return;
@@ -56,6 +68,8 @@ enum StopReason {
     Closed,
     /// The queue needs the space of the files.
     SpaceNeeded,
+    /// A copy without the erased jobs is complete.
+    Rewritten(CompactionReply),
 }
 
 struct Writer<'a> {
@@ -64,21 +78,30 @@ struct Writer<'a> {
     totals: StoredJobTotals,
     flushed_at: Instant,
     has_space: bool,
+    /// The compaction that is under way, and its caller.
+    rewrite: Option<(Rewrite, CompactionReply)>,
 }
 
-impl Writer<'_> {
+impl<'a> Writer<'a> {
+    fn new(shared: &'a Shared, store: Arc<Store>, totals: StoredJobTotals) -> Self {
+        Self { shared, store, totals, flushed_at: Instant::now(), has_space: true, rewrite: None }
+    }
+
     fn write(mut self) -> Result<StopReason, ArchiveError> {
         let mut is_flushed = true;
         loop {
             if self.shared.must_delete.load(Ordering::Relaxed) {
                 return Ok(StopReason::SpaceNeeded);
             }
-            let timeout = if self.is_over() { Duration::ZERO } else { FLUSH_EVERY };
+
+            let is_busy = self.is_over() || self.rewrite.is_some();
+            let timeout = if is_busy { Duration::ZERO } else { FLUSH_EVERY };
             let taken = match self.shared.write_queue.take(BATCH_JOBS, timeout) {
                 NextBatch::Closed => return self.store.flush().map(|()| StopReason::Closed),
                 NextBatch::Jobs(jobs) => {
                     is_flushed &= jobs.is_empty();
                     self.keep(&jobs)?;
+                    self.shared.write_queue.finish_taken();
                     jobs.len()
                 }
             };
@@ -88,10 +111,57 @@ impl Writer<'_> {
                 self.store.flush()?;
                 (is_flushed, self.flushed_at) = (true, Instant::now());
             }
-            if (1..BATCH_JOBS).contains(&taken) {
+
+            // New jobs come first, so that none is dropped because of a compaction.
+            if taken < BATCH_JOBS
+                && let Some(reply) = self.continue_compaction()
+            {
+                return Ok(StopReason::Rewritten(reply));
+            }
+            if (1..BATCH_JOBS).contains(&taken) && self.rewrite.is_none() {
                 std::thread::sleep(GATHER_FOR);
             }
         }
+    }
+
+    /// Begins a compaction that was asked for, or takes its next step. Returns its caller once the copy is complete and closed.
+    fn continue_compaction(&mut self) -> Option<CompactionReply> {
+        let Some((mut rewrite, reply)) = self.rewrite.take() else {
+            let reply = self.shared.take_compaction()?;
+            match Rewrite::begin(&self.shared.options.directory, self.block_jobs()) {
+                Ok(rewrite) => self.rewrite = Some((rewrite, reply)),
+                Err(error) => drop(reply.send(Err(error))),
+            }
+            return None;
+        };
+
+        let stepped = if self.check_free_space() {
+            rewrite.step(&self.store, &self.shared.erased())
+        } else {
+            Err(ArchiveError::Refused("the disk has no space for a copy of the archive".to_owned()))
+        };
+        match stepped {
+            Ok(false) => self.rewrite = Some((rewrite, reply)),
+            Ok(true) => match rewrite.close() {
+                Ok(()) => return Some(reply),
+                Err(error) => drop(reply.send(Err(error))),
+            },
+            Err(error) => self.abandon(rewrite, &reply, error),
+        }
+        None
+    }
+
+    /// Ends a compaction that has failed. The archive itself stays as it is.
+    fn abandon(&self, rewrite: Rewrite, reply: &CompactionReply, error: ArchiveError) {
+        drop(rewrite.close());
+        directory::remove_copy(&self.shared.options.directory);
+        drop(reply.send(Err(error)));
+    }
+
+    /// The most jobs in a block. A block is evicted as a whole, so it must be a small part of the archive.
+    fn block_jobs(&self) -> usize {
+        let Options { jobs_max, bytes_max, .. } = self.shared.options;
+        usize::try_from((jobs_max / 100).min(bytes_max >> 20)).unwrap_or(usize::MAX)
     }
 
     fn keep(&mut self, jobs: &[RemovedJob]) -> Result<(), ArchiveError> {
@@ -102,29 +172,35 @@ impl Writer<'_> {
             self.shared.count_dropped(jobs.len());
             return Ok(());
         }
-        // A block is evicted as a whole, so it must be a small part of the archive.
-        let Options { jobs_max, bytes_max, .. } = self.shared.options;
-        let block_jobs =
-            usize::try_from((jobs_max / 100).min(bytes_max >> 20)).unwrap_or(usize::MAX);
+
+        let erased = self.shared.erased();
         let (mut encoded, mut bytes) = (Vec::with_capacity(jobs.len()), 0);
         for job in jobs {
             let Some(retained_until) = job.job.retained_until() else { continue };
             match self.is_allowed(job).then(|| job.view()).flatten() {
+                Some(view) if erased.contains(view.number) => {}
                 Some(view) => encoded.push(EncodedJob::new(retained_until, view)),
                 None => self.shared.count_dropped(1),
             }
             bytes += job.job.content_bytes();
             if bytes >= ENCODED_BYTES_MAX {
-                self.put(std::mem::take(&mut encoded), block_jobs)?;
+                self.put(std::mem::take(&mut encoded))?;
                 bytes = 0;
             }
         }
-        self.put(encoded, block_jobs)
+        self.put(encoded)
     }
 
-    fn put(&mut self, jobs: Vec<EncodedJob>, block_jobs: usize) -> Result<(), ArchiveError> {
+    fn put(&mut self, jobs: Vec<EncodedJob>) -> Result<(), ArchiveError> {
+        if let Some((mut rewrite, reply)) = self.rewrite.take() {
+            match rewrite.follow(&jobs) {
+                Ok(()) => self.rewrite = Some((rewrite, reply)),
+                Err(error) => self.abandon(rewrite, &reply, error),
+            }
+        }
+
         let count = jobs.len();
-        self.store.put(jobs, block_jobs, &mut self.totals)?;
+        self.store.put(jobs, self.block_jobs(), &mut self.totals)?;
         self.shared.count_written(count);
         Ok(())
     }

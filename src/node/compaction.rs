@@ -21,7 +21,7 @@ use crate::queue::ErasedJobs;
 
 /// The time from a discard to the automatic compaction. It covers all discards until then.
 const DELAY: Duration = Duration::from_hours(24);
-/// The time until an automatic compaction is tried again.
+/// The time until an automatic compaction is tried again, after a failure or a start.
 const RETRY_DELAY: Duration = Duration::from_hours(1);
 /// How long the replica waits for its entries to be applied, and then for its old files to be deleted.
 const REPLICA_TIMEOUT: Duration = Duration::from_mins(3);
@@ -75,9 +75,9 @@ impl Compactor {
         mut erased: watch::Receiver<ErasedJobs>,
         compact: impl Fn() -> F,
     ) {
-        // No file records the last compaction, so a start counts as a discard.
-        erased.mark_changed();
-        let mut due: Option<Instant> = None;
+        // No file records the last compaction, so one may be overdue. A node that restarts daily must not put it off forever.
+        let has_erased = !erased.borrow_and_update().is_empty();
+        let mut due = has_erased.then(|| Instant::now() + RETRY_DELAY);
         loop {
             let has_changed = tokio::select! {
                 biased;
@@ -241,17 +241,17 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_node_compacts_a_day_after_its_start_and_retries_every_hour() {
+    async fn a_node_compacts_an_hour_after_its_start_and_retries_every_hour() {
         let starts = Fixture::start(1, 2).starts_after_a_week().await;
-        assert_eq!(starts, [DAY_MINUTES, DAY_MINUTES + 61, DAY_MINUTES + 122]);
+        assert_eq!(starts, [60, 121, 182]);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_discard_during_a_compaction_gets_another() {
         let fixture = Fixture::start(1, 0);
-        sleep(DELAY + Duration::from_secs(30)).await;
+        sleep(RETRY_DELAY + Duration::from_secs(30)).await;
         fixture.erased.send_replace(jobs(2));
-        assert_eq!(fixture.starts_after_a_week().await, [DAY_MINUTES, 2 * DAY_MINUTES + 1]);
+        assert_eq!(fixture.starts_after_a_week().await, [60, DAY_MINUTES + 61]);
     }
 
     #[tokio::test(start_paused = true)]
@@ -262,7 +262,7 @@ mod tests {
 
         let failing = Fixture::start(1, 1);
         assert_eq!(failing.compact().await, Err(CompactionError::NoSpace));
-        assert_eq!(failing.starts_after_a_week().await, [0, DAY_MINUTES]);
+        assert_eq!(failing.starts_after_a_week().await, [0, 61]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -30,7 +30,7 @@ use crate::{
         peers::{Request, Response},
         shared::Shared,
     },
-    queue::{JobId, JobState, Token},
+    queue::{ErasedJobs, JobId, JobState, Token},
 };
 
 /// How long a store may take to copy a piece, or to list what it has.
@@ -39,6 +39,8 @@ const QUICK_TIMEOUT: Duration = Duration::from_millis(200);
 const WRITE_TIMEOUT: Duration = Duration::from_millis(800);
 /// How long a store may take to read or delete files.
 const FILES_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a store may take to delete the output of all erased jobs.
+const ERASE_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// How many more voters than copies a piece is offered to. Two of five voters may be down, and more tries would
 /// multiply the traffic when all are at their limit.
@@ -123,6 +125,7 @@ impl JobLogs {
         // Weak, because the store's thread ends only when the store is dropped.
         let this = Arc::downgrade(&logs);
         logs.store.evict_last(move |header| this.upgrade().is_some_and(|it| it.is_needed(header)));
+        logs.store.follow_erased(shared.observers.erased_changes());
         logs.store.start();
         logs
     }
@@ -321,6 +324,16 @@ impl JobLogs {
         unreachable.extend(self.call_each(requests.into_iter(), FILES_TIMEOUT).await.1);
         unreachable.sort();
         unreachable
+    }
+
+    /// Deletes the output of erased jobs on this node now. Returns whether none is left.
+    pub(crate) async fn remove_erased(&self) -> bool {
+        timeout(ERASE_TIMEOUT, self.store.remove_erased()).await.is_ok()
+    }
+
+    /// The jobs that this node knows to be erased.
+    pub(crate) fn erased(&self) -> ErasedJobs {
+        self.shared.observers.erased_changes().borrow().clone()
     }
 
     fn holders(&self) -> impl Iterator<Item = Holder> + use<> {

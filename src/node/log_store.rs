@@ -2,6 +2,7 @@
 //!
 //! One thread does all IO. Callers reach it through a bounded queue, so a slow or failing disk delays nothing else.
 
+mod eraser;
 mod eviction;
 mod files;
 mod messages;
@@ -23,9 +24,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 
-use self::{eviction::Usage, files::LogFiles};
+use self::{eraser::Eraser, eviction::Usage, files::LogFiles};
+use crate::queue::ErasedJobs;
 pub(crate) use messages::{
     LogFragment, LogHeader, LogRequest, LogResponse, LogWrite, StoredLog, union,
 };
@@ -84,6 +86,10 @@ struct Budget {
     /// Whether `bytes` and `files` include the files from before the start.
     is_counted: AtomicBool,
     is_needed: OnceLock<IsNeeded>,
+    erased: OnceLock<watch::Receiver<ErasedJobs>>,
+    /// How many callers have asked to delete the output of erased jobs now, and for how many of them that is done.
+    removals_asked: AtomicU64,
+    removals_done: watch::Sender<u64>,
 }
 
 impl LogStore {
@@ -136,6 +142,21 @@ impl LogStore {
         is_needed: impl Fn(&LogHeader) -> bool + Send + Sync + 'static,
     ) {
         _ = self.budget.is_needed.set(Box::new(is_needed));
+    }
+
+    /// Deletes the output of these jobs from now on.
+    pub(crate) fn follow_erased(&self, erased: watch::Receiver<ErasedJobs>) {
+        _ = self.budget.erased.set(erased);
+    }
+
+    /// Waits until the output of all jobs that are erased by now is deleted. The caller must set a deadline.
+    pub(crate) async fn remove_erased(&self) {
+        if self.is_empty() && self.is_off() {
+            return;
+        }
+        let asked = self.budget.removals_asked.fetch_add(1, Release) + 1;
+        drop(self.requests.try_send(None));
+        drop(self.budget.removals_done.subscribe().wait_for(|done| *done >= asked).await);
     }
 
     /// The space that the files take, bytes. Does no IO.
@@ -207,18 +228,21 @@ impl fmt::Debug for Budget {
 fn run(mut files: LogFiles, requests: &Receiver<Option<QueuedRequest>>, budget: &Budget) {
     let is_needed = |header: &LogHeader| budget.is_needed.get().is_some_and(|it| it(header));
     let (at_start, mut checked_at) = (files.usage(), Instant::now());
+    let mut eraser = Eraser::default();
     loop {
+        let has_more_to_erase = eraser.step(&mut files, budget, &is_needed);
         let limit = budget.limit(at_start);
         if files.usage().exceeds(limit) && checked_at.elapsed() >= RECHECK_AFTER {
             files.recheck_needs();
             checked_at = Instant::now();
         }
-        let has_more = files.evict(limit, &is_needed);
+        let has_more = files.evict(limit, &is_needed) || has_more_to_erase;
         budget.bytes.store(files.usage().bytes, Relaxed);
         budget.files.store(files.usage().files, Relaxed);
         budget.is_counted.store(true, Release);
         match requests.recv_timeout(if has_more { Duration::ZERO } else { CHECK_INTERVAL }) {
             Ok(Some(QueuedRequest { request, reply, _permit })) => {
+                eraser.note(&request);
                 let is_read = matches!(request, LogRequest::List(_) | LogRequest::Read(..));
                 if !(is_read && reply.is_closed())
                     && let Some(response) = files.respond(request, budget.limit(at_start))

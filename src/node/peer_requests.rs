@@ -14,6 +14,7 @@ use super::{
         AttemptError, CommandBatch, ForwardedClaimWithCapacity, QuorumContact, Request,
         RequestHandler, Response, ServerFitness,
     },
+    state::ArchivePage,
 };
 use crate::queue::Outcome;
 
@@ -94,6 +95,10 @@ async fn respond(node: &Node, from: PeerId, request: Request, remaining: Duratio
         Request::JobLogs(request) => {
             node.logs.on_request(request).await.map_or(Response::Declined, Response::JobLogs)
         }
+        Request::SearchArchive(search) => match node.archive.search(*search).await {
+            Ok(page) => Response::Archived(ArchivePage::to_erase(page)),
+            Err(_) => Response::Declined,
+        },
         Request::Fitness => Response::Fitness(ServerFitness::of(node)),
         Request::Dns => Response::Dns(node.health.dns().own()),
         Request::Contact => Response::Contact(QuorumContact::of(node)),

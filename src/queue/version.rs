@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{CallEffect, Change, CommandReply, MAX_ATTEMPTS_DEFAULT, State};
+use crate::{CallEffect, Change, CommandReply, MAX_ATTEMPTS_DEFAULT, RATE_MAX, State};
 
 /// The newest version of the rules that this build knows. Raise it whenever the rules reply to any command differently, keep
 /// other data or know another command. A state follows the version that its log has switched to, so every build keeps all
@@ -41,6 +41,7 @@ impl Version {
     /// A workflow keeps to one path, and a step's start is recorded. Waits for signals take messages, and receives take signals.
     /// Jobs get 25 attempts, and are kept apart if they are lost repeatedly. Other jobs wait for a cancelled run. Failed jobs have no
     /// limit by default, and follow-up jobs have none at all. A changed `share_max_leased` reaches many shares in several entries.
+    /// Rates are sliding windows that count costs, and queues can be paused for a time. A discard erases any finished job.
     pub const TENTH: Self = Self(10);
 
     /// The oldest version at which a server accepts commands. It applies the earlier rules only to replay old logs.
@@ -49,6 +50,11 @@ impl Version {
     /// The number of attempts of a job that has no limit of its own or of its queue.
     pub fn default_attempts(self) -> u32 {
         if self >= Self::TENTH { MAX_ATTEMPTS_DEFAULT } else { 3 }
+    }
+
+    /// The highest rate of a queue or a share.
+    pub fn rate_max(self) -> u32 {
+        if self >= Self::TENTH { RATE_MAX } else { 1_000_000 }
     }
 
     /// Checks that this build can follow this version.
@@ -117,6 +123,7 @@ impl State {
         self.indexes.dependents.version = self.version;
         if reaches_tenth {
             self.dead_letters.bounds.lift_first_limits();
+            self.convert_rate_windows();
             self.wake_jobs_with_messages(changes);
         }
         CommandReply::Switched(once)

@@ -154,7 +154,7 @@ pub enum BulkDone {
     Retried,
     /// Unfinished jobs were cancelled.
     Cancelled,
-    /// Failed jobs were deleted.
+    /// Finished jobs were erased.
     Discarded,
     /// Jobs were changed.
     Changed,
@@ -182,7 +182,7 @@ pub enum BulkDeed {
     Retry,
     /// Cancels unfinished jobs.
     Cancel,
-    /// Deletes failed jobs.
+    /// Erases finished jobs: failed jobs, unless `state` names others.
     Discard,
     /// Changes jobs that no worker holds.
     Change,
@@ -208,9 +208,8 @@ impl BulkDeed {
     pub fn is_for(self, state: JobState) -> bool {
         let is_held = matches!(state, JobState::Claimed | JobState::Running);
         match self {
-            Self::Retry => !Self::Cancel.is_for(state),
+            Self::Retry | Self::Discard => !Self::Cancel.is_for(state),
             Self::Cancel => is_held || Self::Cancel.states(None).contains(&state),
-            Self::Discard => state == JobState::Failed,
             Self::Change => !is_held,
         }
     }
@@ -384,6 +383,9 @@ impl BulkRequest {
         if request.ignore_dependencies && deed != BulkDeed::Retry {
             return Err(ApiError::invalid("ignore_dependencies", "is only for \"do\": \"retry\""));
         }
+        if request.filter.past.archived == Some(true) && deed != BulkDeed::Discard {
+            return Err(ApiError::invalid("where.archived", "is only for \"do\": \"discard\""));
+        }
         if request.summary && !request.dry_run {
             return Err(ApiError::invalid("summary", "requires `dry_run`"));
         }
@@ -429,9 +431,13 @@ pub struct BulkResponse {
     /// Why the call stopped early: a queue is full.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped: Option<String>,
-    /// How many jobs met the conditions but were refused, for example because a dependency or a queue is gone. Absent if none.
+    /// How many jobs met the conditions but were refused, for example because a dependency or a queue is gone, or because
+    /// an unfinished job may still read the result of a job to discard. Absent if none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skipped: Option<u64>,
+    /// The servers whose archives a discard couldn't search. They erase the same jobs as the others, but may have further ones.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unsearched: Vec<String>,
     /// What else the action would change, if the request asked for that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub summary: Option<BulkSummary>,

@@ -1,4 +1,4 @@
-//! Failed jobs: deleting them, and limiting their number.
+//! Discarding finished jobs, and limiting the number of failed ones.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -17,7 +17,7 @@ const LIMIT_DEFAULT: u32 = 100;
 /// `POST /work/discard`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct DiscardRequest {
-    /// The failed jobs to discard.
+    /// The jobs to discard.
     #[serde(flatten)]
     pub which: Discarded,
     /// Makes the call safe to retry.
@@ -25,13 +25,13 @@ pub struct DiscardRequest {
     pub request_id: Option<RequestId>,
 }
 
-/// The failed jobs that a discard removes.
+/// The jobs that a discard erases.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(untagged)]
 pub enum Discarded {
-    /// One failed job.
+    /// One finished job.
     Job {
-        /// The failed job to discard.
+        /// The finished job to erase. It may be in the archive.
         work_id: JobId,
     },
     /// Failed jobs of a queue.
@@ -80,13 +80,16 @@ impl Discarded {
 /// The response to `discard`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DiscardResponse {
-    /// `discarded`, even if there was no failed job.
+    /// `discarded`, even if there was no such job.
     pub status: String,
-    /// How many failed jobs were discarded.
+    /// How many jobs were erased.
     pub count: u64,
     /// `true` if the queue has more failed jobs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub more: bool,
+    /// The servers whose archives couldn't be searched for the job.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unsearched: Vec<String>,
     /// `true` if an earlier call already did this; absent otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,

@@ -37,6 +37,10 @@ pub struct JobFilter {
 /// Conditions on the history and the content of a job.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct Past {
+    /// Whether to search the archive too, which has the finished jobs whose retention is over. Only for a list, a count or a
+    /// discard. Default: `true` for a discard whose `state` has more than `failed`; otherwise `false`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub archived: Option<bool>,
     /// Only jobs of this share.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub share: Option<ShareName>,
@@ -160,6 +164,7 @@ impl Past {
         let number = |number: Option<u64>| number.map(|number| number.to_string());
         let [added_before, added_since, ended_since, ended_before, unchanged_since] = Self::NUMBERS;
         [
+            ("archived", self.archived.map(|it| it.to_string())),
             ("share", self.share.as_ref().map(ToString::to_string)),
             ("paused", self.paused.map(|it| it.to_string())),
             ("waiting_for", self.waiting_for.as_ref().map(ToString::to_string)),
@@ -180,6 +185,7 @@ impl Past {
     pub(super) fn of_fields(fields: &mut Fields<'_>) -> Result<Self, ApiError> {
         let [added_before, added_since, ended_since, ended_before, unchanged_since] = Self::NUMBERS;
         Ok(Self {
+            archived: fields.boolean_parameter("archived")?,
             share: fields.name("share", ShareName::parse)?,
             paused: fields.boolean_parameter("paused")?,
             waiting_for: fields.name("waiting_for", StepName::parse)?,

@@ -25,6 +25,7 @@ pub const JOB_FIELDS: &[JobField] = &[
     field("depends_min", Wanted::Number, JsonBesidePayload),
     field("run_max_ms", Wanted::Number, JsonBesidePayload),
     field("share", Wanted::Text, BesidePayload),
+    field("cost", Wanted::Number, JsonBesidePayload),
     field("private", Wanted::Anything, JsonBesidePayload),
     field("unique", Wanted::Text, BesidePayload),
     field("on_duplicate", Wanted::Text, BesidePayload),

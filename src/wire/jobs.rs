@@ -103,6 +103,11 @@ pub struct AddRequest {
     /// turns, however many jobs each has. Jobs without a share form their own share. Requires `payload`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub share: Option<ShareName>,
+    /// How much each start of the job counts towards the rates of its queue and its share, for example its tokens. A job that costs
+    /// more than one of those rates is refused. It is stored as the tag `quorate.cost`. Requires `payload`. Default: 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = queue::RATE_MAX))]
+    pub cost: Option<u32>,
     /// If this job creates its queue: whether the queue is private, so that workers must name it to get its jobs.
     /// Requires `payload`. Default: `false`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -114,7 +119,7 @@ pub struct AddRequest {
     #[schemars(length(min = 1, max = KEY_BYTES_MAX))]
     pub unique: Option<String>,
     /// When an add with `unique` is merged: into any unfinished job (`skip`), or only into a job that hasn't started
-    /// (`follow`). `replace` is like `follow`, and gives that job this payload and this delay; older jobs with the
+    /// (`follow`). `replace` is like `follow`, and gives that job this payload, cost and delay; older jobs with the
     /// key get no further attempt. Default: `skip`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_duplicate: Option<OnDuplicate>,
@@ -217,6 +222,8 @@ impl AddRequest {
             job.depends_min = least.and_then(|least| least.try_into().ok());
             job.run_max_ms = fields.duration_ms("run_max_ms", *LEASE_MS.start()..=DELAY_MS_MAX)?;
             job.share = fields.name("share", ShareName::parse)?;
+            let cost = fields.integer("cost", 1..=queue::RATE_MAX.into())?;
+            job.cost = cost.and_then(|cost| cost.try_into().ok());
             job.private = fields.value("private", "true or false")?;
             unique(&mut fields, &mut job)?;
             fields.finish_of::<Self>()?;
@@ -257,6 +264,7 @@ impl AddRequest {
             depends_min: None,
             run_max_ms: None,
             share: None,
+            cost: None,
             private: None,
             unique: None,
             on_duplicate: None,

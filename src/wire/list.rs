@@ -214,30 +214,35 @@ fn cursor(fields: &mut Fields<'_>) -> Result<Option<Cursor>, ApiError> {
     Cursor::parse(&text).map(Some).ok_or_else(invalid)
 }
 
-/// The end of a page, in the order in which jobs were added. Clients must not interpret its text:
-///
-/// ```text
-/// c1-<the number of the last checked job, in lower-case hexadecimal without leading zeros>
-/// ```
+/// The end of a page. Clients must not interpret its text: `c1-` or `a1-`, and a number in lower-case hexadecimal without leading
+/// zeros. Another format must have another prefix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Cursor(pub JobNumber);
-
-/// The prefix of this format. Another format must have another number.
-const VERSION: &str = "c1-";
+pub enum Cursor {
+    /// The last job of the replicated state that was checked.
+    Job(JobNumber),
+    /// A position in the archive, which means the same on every server.
+    Archive(u128),
+}
 
 impl Cursor {
     /// Parses a cursor. `None` if the text isn't a cursor.
     pub fn parse(text: &str) -> Option<Self> {
-        let number = u64::from_str_radix(text.strip_prefix(VERSION)?, 16).ok()?;
+        let cursor = match text.split_once('-')? {
+            ("c1", digits) => Self::Job(JobNumber(u64::from_str_radix(digits, 16).ok()?)),
+            ("a1", digits) => Self::Archive(u128::from_str_radix(digits, 16).ok()?),
+            _ => return None,
+        };
         // Rejects other spellings of the same number: a sign, capitals, leading zeros.
-        Some(Self(JobNumber(number))).filter(|cursor| cursor.to_string() == text)
+        Some(cursor).filter(|cursor| cursor.to_string() == text)
     }
 }
 
 impl fmt::Display for Cursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let JobNumber(number) = self.0;
-        write!(f, "{VERSION}{number:x}")
+        match self {
+            Self::Job(JobNumber(number)) => write!(f, "c1-{number:x}"),
+            Self::Archive(position) => write!(f, "a1-{position:x}"),
+        }
     }
 }
 
@@ -245,7 +250,8 @@ impl fmt::Display for Cursor {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "ListResponse")]
 pub struct ListResponse<Item = Job> {
-    /// The jobs, in the order in which they were added, or with `order=newest` the reverse. Pages before the end can be short or even empty.
+    /// The jobs, in the order in which they were added, or with `order=newest` the reverse. Archived jobs count as the oldest, in the
+    /// order in which they ended. Pages before the end can be short or even empty.
     pub items: Vec<Item>,
     /// Send this as `after` to get the next page; `null` at the end.
     #[serde(default)]

@@ -11,8 +11,8 @@ use super::{
     schema::{DurationMs, Setting},
 };
 use crate::queue::{
-    MAX_AGE_MS_MAX, MAX_AGE_MS_MIN, MAX_ATTEMPTS_MAX, Patch, QueueName, RATE_MAX, RequestId, Rev,
-    SHARE_PAUSE_BY_OPERATOR_MS_MAX, SHARE_PERIOD_MS_MAX, SHARE_PERIOD_MS_MIN, ShareName,
+    MAX_AGE_MS_MAX, MAX_AGE_MS_MIN, MAX_ATTEMPTS_MAX, PAUSE_BY_OPERATOR_MS_MAX, Patch, QueueName,
+    RATE_MAX, RATE_PERIOD_MS_MAX, RATE_PERIOD_MS_MIN, RequestId, Rev, ShareName,
 };
 
 /// The highest limit of a queue: the largest integer that all JSON parsers read exactly.
@@ -45,7 +45,15 @@ pub struct SetQueueRequest {
     #[serde(skip_serializing_if = "is_kept", serialize_with = "patch")]
     #[schemars(with = "Setting<u64>", extend("minimum" = 1, "maximum" = COUNT_MAX))]
     pub max_leased: Patch<u64>,
-    /// How many jobs may start in one second.
+    /// How many jobs may start within any `rate_period_ms`. A job counts as often as its `cost` says.
+    #[serde(skip_serializing_if = "is_kept", serialize_with = "patch")]
+    #[schemars(with = "Setting<u32>", extend("minimum" = 1, "maximum" = RATE_MAX))]
+    pub rate: Patch<u32>,
+    /// The period of `rate`, which it requires. Default: 1 s.
+    #[serde(skip_serializing_if = "is_kept", serialize_with = "patch")]
+    #[schemars(with = "Setting<DurationMs>", extend("minimum" = RATE_PERIOD_MS_MIN, "maximum" = RATE_PERIOD_MS_MAX))]
+    pub rate_period_ms: Patch<u64>,
+    /// The same as `rate` with a period of 1 s.
     #[serde(skip_serializing_if = "is_kept", serialize_with = "patch")]
     #[schemars(with = "Setting<u32>", extend("minimum" = 1, "maximum" = RATE_MAX))]
     pub rate_per_second: Patch<u32>,
@@ -62,13 +70,13 @@ pub struct SetQueueRequest {
     #[serde(skip_serializing_if = "is_kept", serialize_with = "patch")]
     #[schemars(with = "Setting<u64>", extend("minimum" = 1, "maximum" = COUNT_MAX))]
     pub share_max_leased: Patch<u64>,
-    /// How many jobs of each share may start in one period. Jobs without a share have no such limit.
+    /// Like `rate`, for each share. Jobs without a share have no such limit.
     #[serde(skip_serializing_if = "is_kept", serialize_with = "patch")]
     #[schemars(with = "Setting<u32>", extend("minimum" = 1, "maximum" = RATE_MAX))]
     pub share_rate: Patch<u32>,
-    /// The period of `share_rate`. A share's period begins with its first start. Default: 1 s.
+    /// The period of `share_rate`. Default: 1 s.
     #[serde(skip_serializing_if = "is_kept", serialize_with = "patch")]
-    #[schemars(with = "Setting<DurationMs>", extend("minimum" = SHARE_PERIOD_MS_MIN, "maximum" = SHARE_PERIOD_MS_MAX))]
+    #[schemars(with = "Setting<DurationMs>", extend("minimum" = RATE_PERIOD_MS_MIN, "maximum" = RATE_PERIOD_MS_MAX))]
     pub share_rate_period_ms: Patch<u64>,
     /// Jobs without `max_attempts` and `expires_in_ms` get attempts until they are this old, counted from the end of their
     /// delay. Then they expire. A queue can't have both this and `max_attempts`.
@@ -101,6 +109,8 @@ impl SetQueueRequest {
             default_lease_ms: fields.patch("default_lease_ms", lease)?,
             max_attempts: number(&mut fields, "max_attempts", MAX_ATTEMPTS_MAX)?,
             max_leased: count(&mut fields, "max_leased")?,
+            rate: number(&mut fields, "rate", RATE_MAX)?,
+            rate_period_ms: period(&mut fields, "rate_period_ms")?,
             rate_per_second: number(&mut fields, "rate_per_second", RATE_MAX)?,
             private: fields.patch("private", |fields| fields.value("private", "true or false"))?,
             reserve_after_ms: fields.patch("reserve_after_ms", |fields| {
@@ -108,10 +118,7 @@ impl SetQueueRequest {
             })?,
             share_max_leased: count(&mut fields, "share_max_leased")?,
             share_rate: number(&mut fields, "share_rate", RATE_MAX)?,
-            share_rate_period_ms: fields.patch("share_rate_period_ms", |fields| {
-                fields
-                    .duration_ms("share_rate_period_ms", SHARE_PERIOD_MS_MIN..=SHARE_PERIOD_MS_MAX)
-            })?,
+            share_rate_period_ms: period(&mut fields, "share_rate_period_ms")?,
             max_age_ms: fields.patch("max_age_ms", |fields| {
                 fields.duration_ms("max_age_ms", MAX_AGE_MS_MIN..=MAX_AGE_MS_MAX)
             })?,
@@ -121,8 +128,24 @@ impl SetQueueRequest {
             dead_letters_after: number(&mut fields, "dead_letters_after", MAX_ATTEMPTS_MAX)?,
             request_id: fields.request_id()?,
         };
-        fields.finish_of::<Self>().map(|()| request)
+        fields.finish_of::<Self>()?;
+
+        if !is_kept(&request.rate) && !is_kept(&request.rate_per_second) {
+            let reason = "can't be combined with `rate`; send one of them";
+            return Err(ApiError::invalid("rate_per_second", reason));
+        }
+        let has_period = matches!(request.rate_period_ms, Patch::Set(_));
+        if !is_kept(&request.rate_period_ms) && is_kept(&request.rate)
+            || has_period && request.rate == Patch::Clear
+        {
+            return Err(ApiError::invalid("rate_period_ms", "requires `rate`; send both"));
+        }
+        Ok(request)
     }
+}
+
+fn period(fields: &mut Fields<'_>, name: &str) -> Result<Patch<u64>, ApiError> {
+    fields.patch(name, |fields| fields.duration_ms(name, RATE_PERIOD_MS_MIN..=RATE_PERIOD_MS_MAX))
 }
 
 fn count(fields: &mut Fields<'_>, name: &str) -> Result<Patch<u64>, ApiError> {
@@ -167,15 +190,15 @@ impl OperationRequest {
     }
 }
 
-/// `POST /queues/{name}/pause`. An empty body pauses the whole queue.
+/// `POST /queues/{name}/pause`. An empty body pauses the whole queue until you resume it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct PauseQueueRequest {
     /// Pauses only this share of the queue. Requires `for_ms`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub share: Option<ShareName>,
-    /// How long no job of the share starts. If the share is already paused, the later end time applies. Requires `share`.
+    /// How long no job of the queue or the share starts. Of two such pauses, the later end applies.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<DurationMs>", extend("minimum" = 1, "maximum" = SHARE_PAUSE_BY_OPERATOR_MS_MAX))]
+    #[schemars(with = "Option<DurationMs>", extend("minimum" = 1, "maximum" = PAUSE_BY_OPERATOR_MS_MAX))]
     pub for_ms: Option<u64>,
     /// Makes the call safe to retry.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -183,32 +206,26 @@ pub struct PauseQueueRequest {
 }
 
 impl PauseQueueRequest {
-    /// Reads a body, which may be empty. The result has both `share` and `for_ms`, or neither.
+    /// Reads a body, which may be empty. A result with `share` has `for_ms`.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
         let mut fields = Fields::of_optional_body(body)?;
         let request = Self {
             share: fields.name("share", ShareName::parse)?,
-            for_ms: fields.duration_ms("for_ms", 1..=SHARE_PAUSE_BY_OPERATOR_MS_MAX)?,
+            for_ms: fields.duration_ms("for_ms", 1..=PAUSE_BY_OPERATOR_MS_MAX)?,
             request_id: fields.request_id()?,
         };
         fields.finish_of::<Self>()?;
-        match (&request.share, request.for_ms) {
-            (Some(_), None) => {
-                Err(missing("for_ms", "how long to pause the share, such as \"1h\""))
-            }
-            (None, Some(_)) => {
-                let reason = "requires `share`; a whole queue stays paused until you resume it";
-                Err(ApiError::invalid("for_ms", reason))
-            }
-            _ => Ok(request),
+        if request.share.is_some() && request.for_ms.is_none() {
+            return Err(missing("for_ms", "how long to pause the share, such as \"1h\""));
         }
+        Ok(request)
     }
 }
 
-/// `POST /queues/{name}/resume`. An empty body resumes the queue, and leaves its paused shares paused.
+/// `POST /queues/{name}/resume`. An empty body ends all pauses of the whole queue, and leaves its paused shares paused.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct ResumeQueueRequest {
-    /// Resumes only this share of the queue: ends its pause, and its current period of `share_rate`.
+    /// Resumes only this share of the queue: ends its pause, and frees its `share_rate`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub share: Option<ShareName>,
     /// Makes the call safe to retry.
@@ -279,8 +296,11 @@ pub(super) fn limit(fields: &mut Fields<'_>) -> Result<Option<u32>, ApiError> {
 pub struct Queue {
     /// The queue's name.
     pub queue: QueueName,
-    /// Whether the queue is paused.
+    /// Whether the queue is paused until you resume it.
     pub paused: bool,
+    /// If the queue is paused for a time: the end of that pause, in ms since the Unix epoch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paused_until_ms: Option<u64>,
     /// How many unfinished jobs the queue may have; `null`: no limit.
     pub max_jobs: Option<u64>,
     /// How many bytes the payloads of unfinished jobs may take; `null`: no limit.
@@ -291,7 +311,13 @@ pub struct Queue {
     pub max_attempts: Option<u32>,
     /// How many jobs may run at once; `null`: no limit.
     pub max_leased: Option<u64>,
-    /// How many jobs may start in one second; `null`: no limit.
+    /// How many jobs may start within any `rate_period_ms`, each counted by its `cost`; absent: no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rate: Option<u32>,
+    /// The period of `rate`, in ms; absent: 1 s.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rate_period_ms: Option<u64>,
+    /// The same as `rate` if its period is 1 s; otherwise `null`.
     pub rate_per_second: Option<u32>,
     /// `true` if the queue is private: only workers that name it get its jobs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -302,7 +328,7 @@ pub struct Queue {
     /// How many jobs of each share may run at once; absent: no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub share_max_leased: Option<u64>,
-    /// How many jobs of each share may start in one period; absent: no limit.
+    /// Like `rate`, for each share; absent: no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub share_rate: Option<u32>,
     /// The period of `share_rate`, in ms; absent: 1 s.
@@ -365,7 +391,7 @@ pub struct LimitedShare {
     /// If the share is paused: for how much longer, in ms.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused_for_ms: Option<u64>,
-    /// If the share has used up `share_rate`: the time until its period ends, in ms.
+    /// If the share has used up `share_rate`: the time until its next job can start, in ms.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rate_resets_in_ms: Option<u64>,
     /// If the share has reached `share_max_leased`: that limit.

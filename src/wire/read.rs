@@ -381,7 +381,7 @@ pub struct WorkStatus {
     pub total_items: u64,
     /// How many jobs are in each state; states without jobs are absent.
     pub by_status: StateCounts,
-    /// The number of jobs of each type.
+    /// The number of jobs of each type. Empty for an access token with only some queues.
     pub by_type: BTreeMap<WorkType, u64>,
     /// The queues, by name.
     pub queues: BTreeMap<QueueName, QueueStatus>,

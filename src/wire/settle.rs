@@ -15,7 +15,7 @@ use super::{
     schema::{DurationMs, with_claim, with_next_job, with_next_jobs, with_worker},
     text,
 };
-use crate::queue::{JobId, Rev, SHARE_PAUSE_MS_MAX, StepName, Token, WorkerId};
+use crate::queue::{JobId, PAUSE_MS_MAX, Rev, StepName, Token, WorkerId};
 
 /// The longest delay, ms: 100 years, as in `add`.
 const DELAY_MS_MAX: u64 = 100 * 365 * 24 * 3_600_000;
@@ -189,8 +189,13 @@ pub struct FailRequest {
     /// Also pauses the job's share: none of its jobs in this queue start for that long. Has no effect on a job without
     /// a share.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<DurationMs>", extend("minimum" = 1, "maximum" = SHARE_PAUSE_MS_MAX))]
+    #[schemars(with = "Option<DurationMs>", extend("minimum" = 1, "maximum" = PAUSE_MS_MAX))]
     pub pause_share_ms: Option<u64>,
+    /// Also pauses the job's queue: none of its jobs start for that long. Then one job starts alone, and the others up to a second
+    /// later, unless that job pauses the queue again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<DurationMs>", extend("minimum" = 1, "maximum" = PAUSE_MS_MAX))]
+    pub pause_queue_ms: Option<u64>,
     /// The failed steps and the sets of children whose outcomes a workflow hasn't acted on. If this attempt is the last, a retry
     /// or a move back runs these steps and the unsuccessful children again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -212,6 +217,7 @@ impl FailRequest {
             retry_in_ms: None,
             min_backoff_ms: None,
             pause_share_ms: None,
+            pause_queue_ms: None,
             forget: Vec::new(),
             interrupted: false,
         }
@@ -230,7 +236,8 @@ impl FailRequest {
             retry: fields.value("retry", "true or false")?,
             retry_in_ms: fields.duration_ms("retry_in_ms", 0..=DELAY_MS_MAX)?,
             min_backoff_ms: fields.duration_ms("min_backoff_ms", 0..=DELAY_MS_MAX)?,
-            pause_share_ms: fields.duration_ms("pause_share_ms", 1..=SHARE_PAUSE_MS_MAX)?,
+            pause_share_ms: fields.duration_ms("pause_share_ms", 1..=PAUSE_MS_MAX)?,
+            pause_queue_ms: fields.duration_ms("pause_queue_ms", 1..=PAUSE_MS_MAX)?,
             forget: fields.names("forget", StepName::parse)?,
             interrupted: fields.value("interrupted", "true or false")?.unwrap_or(false),
         };
@@ -262,8 +269,13 @@ pub struct ReleaseRequest {
     /// Also pauses the job's share: none of its jobs in this queue start for that long. Has no effect on a job without
     /// a share.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<DurationMs>", extend("minimum" = 1, "maximum" = SHARE_PAUSE_MS_MAX))]
+    #[schemars(with = "Option<DurationMs>", extend("minimum" = 1, "maximum" = PAUSE_MS_MAX))]
     pub pause_share_ms: Option<u64>,
+    /// Also pauses the job's queue: none of its jobs start for that long. Then one job starts alone, and the others up to a second
+    /// later, unless that job pauses the queue again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<DurationMs>", extend("minimum" = 1, "maximum" = PAUSE_MS_MAX))]
+    pub pause_queue_ms: Option<u64>,
     /// Why the worker releases the job. The job's `attempts` show the first 256 bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
@@ -281,6 +293,7 @@ impl ReleaseRequest {
             token,
             delay_ms: None,
             pause_share_ms: None,
+            pause_queue_ms: None,
             reason: None,
             unstarted: false,
         }
@@ -301,7 +314,8 @@ impl ReleaseRequest {
                 delay_ms: fields.duration_ms("delay_ms", 0..=DELAY_MS_MAX)?,
                 reason: fields.text("reason").map(|reason| text::cut(reason, REASON_BYTES_MAX)),
                 unstarted: fields.value("unstarted", "true or false")?.unwrap_or(false),
-                pause_share_ms: fields.duration_ms("pause_share_ms", 1..=SHARE_PAUSE_MS_MAX)?,
+                pause_share_ms: fields.duration_ms("pause_share_ms", 1..=PAUSE_MS_MAX)?,
+                pause_queue_ms: fields.duration_ms("pause_queue_ms", 1..=PAUSE_MS_MAX)?,
             };
             finish::<Self>(fields).map(|()| request)
         })

@@ -52,7 +52,7 @@ pub enum WhyCode {
     Paused,
     /// The queue has reached its concurrency limit.
     MaxLeased,
-    /// The queue has reached its limit of jobs per second.
+    /// The queue has used up its rate.
     Rate,
     /// Another job of the queue runs first.
     Turn,

@@ -242,6 +242,7 @@ async fn assert_confined(client: &Client<'_>, call: &str, own_token: &Value, the
 
 // With `--nocapture`, this prints which token may call which route.
 #[tokio::test(flavor = "multi_thread")]
+#[expect(clippy::print_stdout, reason = "it prints the table")]
 async fn each_route_is_forbidden_or_confined() {
     let kinds: [(&[&str], &[&str]); 4] = [
         (&["metrics"], &[]),

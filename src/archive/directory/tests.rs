@@ -27,7 +27,7 @@ fn is_set_aside(directory: &Path) -> bool {
 fn works(directory: &Path) -> usize {
     let (store, mut totals) = opened(directory);
     let all = ArchiveQuery { limit: 1000, bytes_max: 8 << 20, ..ArchiveQuery::default() };
-    let found = store.history(&all).unwrap().len();
+    let found = store.history(&all, &queue::ErasedJobs::default()).unwrap().len();
     let job = samples::departed(1).remove(0);
     store
         .put(vec![EncodedJob::new(job.retained_until().unwrap(), job.view())], 1, &mut totals)
@@ -138,7 +138,7 @@ fn damaged_files_are_opened_or_set_aside_and_the_archive_goes_on() {
         let (store, mut totals) = opened(&directory);
         let all = ArchiveQuery { limit: 1000, bytes_max: 8 << 20, ..ArchiveQuery::default() };
         let job = samples::departed(1).remove(0);
-        let used = store.history(&all).and_then(|_| {
+        let used = store.history(&all, &queue::ErasedJobs::default()).and_then(|_| {
             store.put(
                 vec![EncodedJob::new(job.retained_until().unwrap(), job.view())],
                 1,

@@ -235,3 +235,65 @@ fn jobs_that_leave_together_are_written_in_blocks() {
     assert_eq!(ids(&archive).len(), 20);
     assert_eq!(archive.shared.store().unwrap().single_jobs(), 0);
 }
+
+/// Offers 600 jobs so that blocks, and jobs that are written by themselves, overlap. Returns their ids in the order of their ends.
+fn fill_with_overlaps(archive: &DiskArchive) -> Vec<String> {
+    let jobs = samples::departed(600);
+    let (late, early): (Vec<_>, Vec<_>) =
+        jobs.iter().cloned().partition(|job| job.view().number.0 % 3 == 0);
+    archive.offer(samples::offered(early));
+    until(archive, |status| status.written == 400);
+    archive.offer(samples::offered(late));
+    jobs.iter().map(|job| job.id().to_string()).collect()
+}
+
+fn search_all(archive: &DiskArchive, order: queue::Order, limit: usize) -> Vec<String> {
+    let filter = queue::Filter { order, ..queue::Filter::default() };
+    let (mut ids, mut next) = (Vec::new(), Some(ArchivePosition::start(order)));
+    while let Some(after) = next {
+        let page = archive.search(&ArchiveSearch { filter: filter.clone(), after, limit }).unwrap();
+        assert!(page.jobs.len() <= limit);
+        ids.extend(page.jobs.iter().map(|(_, job)| job.id.to_string()));
+        next = page.next;
+    }
+    ids
+}
+
+#[test]
+fn a_search_finds_each_job_once_in_both_orders_with_any_page_size() {
+    let parent = tempfile::tempdir().unwrap();
+    let archive = started(options(&parent));
+    let oldest_first = fill_with_overlaps(&archive);
+    until(&archive, |status| status.written == 600);
+    let newest_first: Vec<_> = oldest_first.iter().rev().cloned().collect();
+
+    for limit in [1, 7, 1_000] {
+        assert_eq!(search_all(&archive, queue::Order::OldestFirst, limit), oldest_first);
+        assert_eq!(search_all(&archive, queue::Order::NewestFirst, limit), newest_first);
+    }
+}
+
+#[test]
+fn erased_jobs_are_hidden_at_once_and_leave_the_files_with_a_compaction() {
+    let parent = tempfile::tempdir().unwrap();
+    let archive = started(options(&parent));
+    let mut kept = fill_with_overlaps(&archive);
+    until(&archive, |status| status.written == 600);
+    let is_in_files = |text: &str| {
+        let files = fs::read_dir(parent.path().join("archive")).unwrap().flatten();
+        let contents = files.filter_map(|file| fs::read(file.path()).ok());
+        contents.into_iter().any(|it| it.windows(text.len()).any(|part| part == text.as_bytes()))
+    };
+    wait_for("the job on the disk", TIMEOUT, || is_in_files("job-555"));
+
+    archive.erase([554, 555].map(queue::JobNumber).into_iter().collect());
+    kept.drain(554..=555);
+    assert_eq!(archive.find(&id_of("job-555")).unwrap(), None);
+    assert!(!ids(&archive).contains(&"job-554".to_owned()));
+    assert_eq!(search_all(&archive, queue::Order::OldestFirst, 100), kept);
+
+    archive.compact().unwrap();
+    assert!(!is_in_files("job-555") && is_in_files("job-556"));
+    assert_eq!(archive.status().jobs, 598);
+    assert_eq!(search_all(&archive, queue::Order::OldestFirst, 100), kept);
+}

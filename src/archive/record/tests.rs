@@ -37,6 +37,15 @@ fn a_dead_letter_keeps_its_source() {
 }
 
 #[test]
+fn a_job_keeps_its_share() {
+    let conditions = Conditions { share: Some("acme".parse().unwrap()), ..Conditions::default() };
+    for dead_letter_of in [None, Some("mail".parse().unwrap())] {
+        let view = JobView { conditions: conditions.clone(), dead_letter_of, ..completed() };
+        assert_eq!(decode(&encode(view.clone())), Ok(view));
+    }
+}
+
+#[test]
 fn every_kind_of_job_comes_back_as_it_departed() {
     let mut bench = QueueFixture::new();
     for how in [JobState::Completed, JobState::Failed, JobState::Cancelled] {

@@ -89,6 +89,13 @@ impl BlockIndex {
         self.by_last_key.read().expect(UNPOISONED).keys().next_back().copied()
     }
 
+    /// The key of the block whose jobs are around this key, or include it.
+    pub(super) fn around(&self, key: Key) -> Option<Key> {
+        let blocks = self.by_last_key.read().expect(UNPOISONED);
+        let (last_key, block) = blocks.range(key..).next()?;
+        (block.first_key <= key).then_some(*last_key)
+    }
+
     /// Whether a block has this job, or occupies its key.
     pub(super) fn contains(&self, key: Key, id: &[u8]) -> bool {
         let blocks = self.by_last_key.read().expect(UNPOISONED);

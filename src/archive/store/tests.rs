@@ -44,7 +44,7 @@ impl TestStore {
     }
 
     fn ids(&self, wanted: &ArchiveQuery) -> Vec<String> {
-        let jobs = self.store.history(wanted).unwrap();
+        let jobs = self.store.history(wanted, &ErasedJobs::default()).unwrap();
         jobs.iter().map(|job| job.id.to_string()).collect()
     }
 
@@ -67,7 +67,7 @@ fn jobs_come_back_whole_the_last_to_depart_first_also_from_a_store_opened_again(
     let shelf = shelf.reopened();
     assert_eq!((shelf.totals, shelf.totals.jobs), (totals, 5));
     let expected: Vec<JobView> = jobs.iter().rev().map(|job| job.view()).collect();
-    assert_eq!(shelf.store.history(&all()).unwrap(), expected);
+    assert_eq!(shelf.store.history(&all(), &ErasedJobs::default()).unwrap(), expected);
     assert_eq!(shelf.store.find(&id_of("job-3")).unwrap(), Some(jobs[3].view()));
     assert_eq!(shelf.store.find(&id_of("job-5")).unwrap(), None);
 }
@@ -106,9 +106,20 @@ fn jobs_that_depart_again_change_nothing_and_the_last_of_an_id_stays_the_last() 
     let mut shelf = TestStore::new();
     let jobs = [first, other, last];
     shelf.put_all(&jobs);
-    let before = (shelf.totals, shelf.entries(), shelf.store.history(&all()).unwrap());
+    let before = (
+        shelf.totals,
+        shelf.entries(),
+        shelf.store.history(&all(), &ErasedJobs::default()).unwrap(),
+    );
     shelf.put_all(&jobs);
-    assert_eq!((shelf.totals, shelf.entries(), shelf.store.history(&all()).unwrap()), before);
+    assert_eq!(
+        (
+            shelf.totals,
+            shelf.entries(),
+            shelf.store.history(&all(), &ErasedJobs::default()).unwrap()
+        ),
+        before
+    );
     let found = shelf.store.find(&id_of("same")).unwrap().unwrap();
     assert_eq!(found.state, JobState::Completed);
 }
@@ -219,7 +230,10 @@ fn blocks_read_like_single_jobs_also_when_jobs_are_written_again() {
         ArchiveQuery { bytes_max: 3000, ..all() },
         ArchiveQuery { except: [(JobNumber(20), id_of("job-20"))].into(), ..all() },
     ] {
-        assert_eq!(mixed.store.history(&query), single.store.history(&query));
+        assert_eq!(
+            mixed.store.history(&query, &ErasedJobs::default()),
+            single.store.history(&query, &ErasedJobs::default())
+        );
     }
     while mixed.totals.jobs > 0 {
         assert!(mixed.store.remove_first(&mut mixed.totals).unwrap());

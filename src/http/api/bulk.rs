@@ -7,6 +7,7 @@ use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
 use tokio::task::yield_now;
 
+use super::{erase, list};
 use crate::{
     http::{
         answer::{Failure, Reply},
@@ -16,20 +17,23 @@ use crate::{
         },
         convert::command,
     },
-    node::{Consistency, ValueAtRevision},
+    node::{ArchivePosition, Consistency, ValueAtRevision},
     queue::{
-        self, Action, BulkAction, BulkCommand, ChangeJob, Dependencies, ErrorGroups, Filter,
-        JOBS_AT_ONCE, JobChange, JobId, JobNumber, JobState, Rejection, RetryHazard, Rev, State,
+        self, Action, BulkAction, BulkCommand, ChangeJob, Dependencies, EraseArchived, ErrorGroups,
+        Filter, JOBS_AT_ONCE, JobChange, JobId, JobNumber, JobState, Rejection, RequestId,
+        RetryHazard, Rev, State, Version,
     },
     wire::{
-        BulkAmong, BulkDeed, BulkDone, BulkRequest, BulkResponse, BulkSummary, ChangeRequest,
-        ChangeResponse, CountQuery, CountResponse, Cursor, ErrorGroup, ErrorGroupId,
+        ApiError, BulkAmong, BulkDeed, BulkDone, BulkRequest, BulkResponse, BulkSummary,
+        ChangeRequest, ChangeResponse, CountQuery, CountResponse, Cursor, ErrorGroup, ErrorGroupId,
         ErrorsResponse, ListQuery, StateCounts,
     },
 };
 
 /// The most reads for one search: enough for a million jobs.
 const READS_MAX: usize = 100;
+/// The most archived jobs that a count holds in memory.
+const ARCHIVED_PER_READ: usize = 2_000;
 /// The most jobs whose ids a dry run returns.
 const NAMED_MAX: usize = 10;
 /// The most different errors that a response distinguishes. Errors that come after that many are left out.
@@ -63,51 +67,138 @@ pub(super) async fn bulk(mut call: Call) -> Result<Reply, Failure> {
     let mut asked = serde_json::to_string(&among).expect("plain data serializes");
     asked.extend(retrying.map(|it| format!(" retrying={it}")));
     let BulkAmong { request, work_ids } = among;
-    let (action, status) = action_of(&request);
+    call.filters_within(request.filter.queue.as_ref())?;
+    let filter = Filter { reach: call.reach(), ..filter_of(&request, work_ids) }.retrying(retrying);
+
+    let discards_more = request.deed == BulkDeed::Discard
+        && filter.states.iter().any(|state| *state != JobState::Failed);
+    let has_archives = request.filter.past.archived.unwrap_or(discards_more);
+    if discards_more || has_archives {
+        call.must_follow(Version::TENTH).await?;
+    }
+    let has_archives = has_archives && filter.may_match_archived();
+
+    let body = match request.after {
+        _ if request.summary => summarize(&call, &request, filter, has_archives).await?,
+        Some(Cursor::Archive(position)) if has_archives => {
+            let after = ArchivePosition(position);
+            in_archives(&call, &request, &filter, after, (request_id, asked)).await?
+        }
+        Some(Cursor::Archive(_)) => return Err(foreign_cursor().into()),
+        Some(Cursor::Job(_)) | None => {
+            let mut body = in_state(&call, request, filter, (request_id, asked)).await?;
+            if has_archives && body.next.is_none() {
+                body.next = Some(Cursor::Archive(erase::START.0).to_string());
+            }
+            body
+        }
+    };
+    Ok(Reply::ok(&body).at(body.rev))
+}
+
+/// The error for a position in the archive, in a call that leaves the archive out.
+pub(super) fn foreign_cursor() -> ApiError {
+    ApiError::invalid("after", "is the `next` of a call with other conditions")
+}
+
+/// The filter of a bulk action, with the action's default states.
+fn filter_of(request: &BulkRequest, ids: Option<Vec<JobId>>) -> Filter {
     let mut filter = Filter {
-        ids: work_ids.unwrap_or_default(),
-        only_dead_letters: action == BulkAction::MoveBack,
+        ids: ids.unwrap_or_default(),
+        only_dead_letters: action_of(request).0 == BulkAction::MoveBack,
         only_retried_if_blocked: request.ignore_dependencies,
-        ..command::filter_of(request.filter)
+        ..command::filter_of(request.filter.clone())
     };
     let unblocks = filter.only_retried_if_blocked && selects_blocked(&filter);
     if filter.states.is_empty() {
         filter.states = request.deed.states(request.change.as_ref());
     }
     filter.states.extend(unblocks.then_some(JobState::Blocked));
-    filter = filter.retrying(retrying);
-    if request.summary {
-        return summarize(&call, filter, &action, status).await;
+    filter
+}
+
+/// The response of a call that has found no job.
+fn response(request: &BulkRequest, rev: Rev) -> BulkResponse {
+    BulkResponse {
+        status: action_of(request).1,
+        count: 0,
+        work_ids: Vec::new(),
+        next: None,
+        stopped: None,
+        skipped: None,
+        unsearched: Vec::new(),
+        summary: None,
+        dry_run: request.dry_run,
+        duplicate: false,
+        rev,
+    }
+}
+
+/// Erases the next matching jobs of the archives.
+async fn in_archives(
+    call: &Call,
+    request: &BulkRequest,
+    filter: &Filter,
+    after: ArchivePosition,
+    (request_id, asked): (Option<RequestId>, String),
+) -> Result<BulkResponse, Failure> {
+    let rev = call.rev_after(&[]).await?;
+    let limit = request.limit.min(JOBS_AT_ONCE) as usize;
+    let found = erase::find_page(call, filter, after, limit).await;
+    let cursor = |position: ArchivePosition| Cursor::Archive(position.0).to_string();
+    let mut body = response(request, rev);
+    body.next = found.next.map(cursor);
+    body.unsearched = found.unsearched;
+
+    if request.dry_run {
+        body.count = found.jobs.len() as u64;
+        body.work_ids = found.jobs.into_iter().take(NAMED_MAX).map(|job| job.id).collect();
+        return Ok(body);
     }
 
-    let after = request.after.map(|Cursor(number)| number);
+    let has_found_jobs = !found.jobs.is_empty();
+    let erase = EraseArchived { asked: asked.into(), jobs: found.jobs };
+    let (done, rev) = call.operate(request_id, Action::EraseArchived(Box::new(erase))).await?;
+    // A repeat erases nothing, and has found the jobs after those of the first call. The next call must find them again.
+    if done.duplicate && has_found_jobs {
+        body.next = Some(cursor(after));
+    }
+    Ok(BulkResponse { count: done.count.unwrap_or(0), duplicate: done.duplicate, rev, ..body })
+}
+
+/// Applies the action to the next matching jobs of the replicated state.
+async fn in_state(
+    call: &Call,
+    request: BulkRequest,
+    mut filter: Filter,
+    (request_id, asked): (Option<RequestId>, String),
+) -> Result<BulkResponse, Failure> {
+    let (action, _) = action_of(&request);
+    let after = match request.after {
+        Some(Cursor::Job(number)) => Some(number),
+        _ => None,
+    };
     let limit = request.limit.min(JOBS_AT_ONCE) as usize;
-    let mut found = find(&call, &mut filter, (&action, request.dry_run), after, limit).await?;
+    let mut found = find(call, &mut filter, (&action, request.dry_run), after, limit).await?;
     let has_key = request_id.is_some() || call.idempotency_key.is_some();
     if request.dry_run || found.jobs.is_empty() && !has_key {
-        let ids = if request.dry_run { found.named } else { Vec::new() };
         let refused = found.refused as u64;
-        let body = BulkResponse {
-            status,
+        return Ok(BulkResponse {
             count: found.jobs.len() as u64 - refused,
-            work_ids: ids,
-            next: found.next.map(|number| Cursor(number).to_string()),
-            stopped: None,
+            work_ids: if request.dry_run { found.named } else { Vec::new() },
+            next: found.next.map(|number| Cursor::Job(number).to_string()),
             skipped: (refused > 0).then_some(refused),
-            summary: None,
-            dry_run: request.dry_run,
-            duplicate: false,
-            rev: found.rev,
-        };
-        return Ok(Reply::ok(&body).at(found.rev));
+            ..response(&request, found.rev)
+        });
     }
-    let mut steps = MultiEntryCall::new(&call, request_id, &asked)?;
+
+    let mut steps = MultiEntryCall::new(call, request_id, &asked)?;
     let on = BulkCommand {
         asked: asked.into(),
         jobs: Vec::new(),
         states: filter.states.clone(),
         action,
-        by: request.by.map(Arc::from),
+        by: request.by.as_deref().map(Arc::from),
         next: None,
     };
     let (mut plan, matched) = (plan_of(&on, &found), found.jobs.len() as u64);
@@ -123,64 +214,59 @@ pub(super) async fn bulk(mut call: Call) -> Result<Reply, Failure> {
         if is_over {
             plan = StepPlan { steps: Vec::new(), ..plan_of(&on, &found) };
         } else {
-            found = find(&call, &mut filter, (&on.action, false), after, left)
+            found = find(call, &mut filter, (&on.action, false), after, left)
                 .await
                 .map_err(|it| steps.failed(it))?;
             plan = plan_of(&on, &found);
         }
     };
+
     let count = done.count.unwrap_or_default();
     let is_whole = done.stopped.is_none() && !done.duplicate;
-    let body = BulkResponse {
-        status,
+    Ok(BulkResponse {
         count,
         skipped: (is_whole && matched > count).then(|| matched - count),
-        summary: None,
-        work_ids: Vec::new(),
-        next: done.next.map(|number| Cursor(number).to_string()),
+        next: done.next.map(|number| Cursor::Job(number).to_string()),
         stopped: done.stopped.map(|reason| reason.to_string()),
-        dry_run: false,
         duplicate: done.duplicate,
-        rev,
-    };
-    Ok(Reply::ok(&body).at(rev))
+        ..response(&request, rev)
+    })
 }
 
 /// The response to a dry run that counts all matching jobs.
 async fn summarize(
     call: &Call,
+    request: &BulkRequest,
     filter: Filter,
-    action: &BulkAction,
-    status: BulkDone,
-) -> Result<Reply, Failure> {
+    has_archives: bool,
+) -> Result<BulkResponse, Failure> {
+    let (action, _) = action_of(request);
     let mut found = queue::BulkSummary::default();
     let mut counted_at = None;
-    let rev = scan_all(call, Consistency::Linearizable, filter, |state, filter, after| {
+    let rev = scan_all(call, Consistency::Linearizable, filter.clone(), |state, filter, after| {
         // No later entry has an earlier time than the last one of the first read.
         counted_at.get_or_insert(state.wall());
-        state.summarize(filter, action, after, &mut found)
+        state.summarize(filter, &action, after, &mut found)
     });
-    let rev = rev.await?;
+    let mut body = response(request, rev.await?);
 
-    let summary = BulkSummary {
+    body.count = found.count;
+    body.work_ids = found.jobs;
+    body.summary = Some(BulkSummary {
         counted_at_ms: counted_at.expect("there is at least one read").0,
         dependents: found.dependents.len() as u64,
         dependent_ids: found.dependents.into_values().take(NAMED_MAX).collect(),
         children: found.children,
-    };
-    let body = BulkResponse {
-        status,
-        count: found.count,
-        work_ids: found.jobs,
-        next: None,
-        stopped: None,
-        skipped: None,
-        summary: Some(summary),
-        dry_run: true,
-        duplicate: false,
-        rev,
-    };
-    Ok(Reply::ok(&body).at(rev))
+    });
+
+    if has_archives {
+        let (count, first) = erase::count_archived(call, &filter).await;
+        body.count += count;
+        body.work_ids.extend(first.jobs.into_iter().map(|job| job.id));
+        body.work_ids.truncate(NAMED_MAX);
+        body.unsearched = first.unsearched;
+    }
+    Ok(body)
 }
 
 /// Whether a retry that ignores dependencies also applies to the jobs that an earlier retry left blocked. It does unless the
@@ -221,11 +307,12 @@ fn visited_dependencies(state: &State, action: &BulkAction, job: JobNumber) -> u
     }
 }
 
-/// Whether a retry would skip this job. At a full queue it stops instead, and can be continued.
+/// Whether a retry or a discard would skip this job. At a full queue a retry stops instead, and can be continued.
 fn is_skipped(state: &State, action: &BulkAction, job: &JobId) -> bool {
     let dependencies = match action {
         BulkAction::Retry => Dependencies::Await,
         BulkAction::RetryIgnoringDependencies => Dependencies::Ignore,
+        BulkAction::Discard => return state.has_awaited_result(job),
         _ => return false,
     };
     state.retry_hazard(job).is_some_and(|hazard| hazard != RetryHazard::Completed)
@@ -292,10 +379,13 @@ async fn find(
                     next = found.last().copied();
                 }
             }
-            let ids = found.iter().filter_map(|number| state.id_of(*number));
-            let (skipped, ids): (Vec<_>, Vec<_>) =
-                ids.partition(|id| is_dry && is_skipped(state, action, id));
-            let ids: Vec<JobId> = ids.into_iter().take(unnamed).cloned().collect();
+            let is_refused = |(number, id): &(JobNumber, &JobId)| {
+                is_skipped(state, action, id) || state.reaches_beyond(filter, *number, action)
+            };
+            let jobs = found.iter().filter_map(|number| Some((*number, state.id_of(*number)?)));
+            let (skipped, jobs): (Vec<_>, Vec<_>) = jobs.partition(|job| is_dry && is_refused(job));
+            let ids: Vec<JobId> =
+                jobs.into_iter().take(unnamed).map(|(_, id)| id.clone()).collect();
             let found: Vec<_> = found.into_iter().map(|job| (job, count(job))).collect();
             (found, skipped.len(), ids, next)
         };
@@ -345,39 +435,55 @@ pub(super) async fn count(call: Call) -> Result<Reply, Failure> {
     let CountQuery { list: query, by, retrying, .. } = CountQuery::parse(call.query.as_deref())?;
     call.filters_within(query.queue.as_ref())?;
     let (freshness, mut states) = (query.freshness, StateCounts::new());
-    let filter = command::filter(query).retrying(retrying);
-    let rev = scan_all(&call, consistency(freshness), filter, |state, filter, after| {
+    let has_archive = query.past.archived == Some(true);
+    let filter = Filter { reach: call.reach(), ..command::filter(query) }.retrying(retrying);
+    let rev = scan_all(&call, consistency(freshness), filter.clone(), |state, filter, after| {
         state.count(filter, after, &mut states)
     });
     let rev = rev.await?;
+
+    let mut next = Some(erase::START).filter(|_| has_archive);
+    while let Some(after) = next {
+        let page = list::search_archive(&call, &filter, after, ARCHIVED_PER_READ).await?;
+        for (_, job) in page.jobs {
+            *states.entry(job.state).or_default() += 1;
+        }
+        next = page.next;
+    }
+
     let body = CountResponse { count: states.values().sum(), states: by.map(|_| states), rev };
     Ok(Reply::ok(&body).at(rev).seen(freshness))
 }
 
 pub(super) async fn errors(call: Call) -> Result<Reply, Failure> {
     let query = ListQuery::parse(call.query.as_deref())?;
+    call.filters_within(query.queue.as_ref())?;
+    if query.past.archived == Some(true) {
+        return Err(ApiError::invalid("archived", "is only for lists, counts and discards").into());
+    }
     let (freshness, limit) = (query.freshness, query.limit as usize);
     let query = ListQuery {
         states: if query.states.is_empty() { vec![JobState::Failed] } else { query.states },
         ..query
     };
     let (mut groups, mut count) = (ErrorGroups::new(), 0);
-    let rev =
-        scan_all(&call, consistency(freshness), command::filter(query), |state, filter, after| {
-            let page = state.errors(filter, after);
-            for (id, group) in page.groups {
-                count += group.count;
-                let has_space = groups.len() < GROUPS_MAX;
-                match groups.get_mut(&id) {
-                    Some(known) => known.join(group),
-                    None if has_space => _ = groups.insert(id, group),
-                    None => {}
-                }
+    let filter = Filter { reach: call.reach(), ..command::filter(query) };
+    let rev = scan_all(&call, consistency(freshness), filter, |state, filter, after| {
+        let page = state.errors(filter, after);
+        for (id, group) in page.groups {
+            count += group.count;
+            let has_space = groups.len() < GROUPS_MAX;
+            match groups.get_mut(&id) {
+                Some(known) => known.join(group),
+                None if has_space => _ = groups.insert(id, group),
+                None => {}
             }
-            page.next
-        });
+        }
+        page.next
+    });
     let rev = rev.await?;
-    let mut errors: Vec<ErrorGroup> = groups.into_values().map(error_group).collect();
+    let mut errors: Vec<ErrorGroup> =
+        groups.into_values().map(|group| error_group(&call, group)).collect();
     errors.sort_by_key(|group| (Reverse(group.count), group.id));
     errors.truncate(limit);
     Ok(Reply::ok(&ErrorsResponse { errors, count, rev }).at(rev).seen(freshness))
@@ -386,10 +492,10 @@ pub(super) async fn errors(call: Call) -> Result<Reply, Failure> {
 /// The error that the queue's rules record for each attempt whose lease ended.
 const LEASE_ENDED: &str = "the lease ran out: nothing was heard from the worker";
 
-fn error_group(group: queue::ErrorGroup) -> ErrorGroup {
+fn error_group(call: &Call, group: queue::ErrorGroup) -> ErrorGroup {
     let in_full = |error: String| match &*error {
         LEASE_ENDED => error + ", or its time limit was reached",
-        _ => error,
+        _ => call.shown_error(&error).to_owned(),
     };
     ErrorGroup {
         id: ErrorGroupId(group.id),

@@ -12,8 +12,8 @@ use crate::{
     },
     node::{Consistency, Unavailable, ValueAtRevision},
     queue::{
-        AddChildren, Command, CommandReply, JobId, LeaseRef, NAME_DEFAULT, QueueName, RowView,
-        SET_RESULT_BYTES_MAX, SetOwner, SetView, State, StepName,
+        AddChildren, Command, CommandReply, Inheritance, JobId, LeaseRef, NAME_DEFAULT, QueueName,
+        RowView, SET_RESULT_BYTES_MAX, SetOwner, SetView, State, StepName, Token,
     },
     wire::{
         AddChildrenRequest, AddChildrenResponse, ApiError, ChildRow, ChildState, ChildrenQuery,
@@ -49,6 +49,10 @@ pub(super) async fn add(mut call: Call) -> Result<Reply, Failure> {
         offset,
         add: command::with_conditions(jobs.collect::<Result<_, _>>()?),
     };
+    if let Some(token) = token {
+        inheritance(&call, &work_id, token).await?.pass_to(&mut page.add);
+    }
+
     // A full queue would have the same items replicated again and again. With one too many, the rules still see a partial page.
     let capacity = |state: &State| state.page_capacity(&page);
     let capacity = call.server.handle.read(Consistency::Stale, call.hold, capacity).await;
@@ -81,6 +85,14 @@ pub(super) async fn add(mut call: Call) -> Result<Reply, Failure> {
     };
     let digest = digest.as_deref().map(str::to_owned);
     Ok(Reply::ok(&AddChildrenResponse { work_id, name, total, added, digest, rev }).at(rev))
+}
+
+/// What the children of a leased job inherit. That can't change during the lease, so any replica that has the grant knows it.
+async fn inheritance(call: &Call, parent: &JobId, token: Token) -> Result<Inheritance, Failure> {
+    let handle = &call.server.handle;
+    let has_grant = handle.rev().0 >= token.0;
+    let consistency = if has_grant { Consistency::Stale } else { Consistency::Linearizable };
+    Ok(handle.read(consistency, call.hold, |state| state.inheritance(parent)).await?.value)
 }
 
 pub(super) async fn list(call: Call) -> Result<Reply, Failure> {
@@ -170,7 +182,7 @@ fn row(row: RowView) -> ChildRow {
     // The limit comes first, because a shortage cuts a job's error to 64 bytes.
     let dropped_reason = row.is_omitted.then(|| {
         let limit = if row.job.is_some() {
-            format!("a set keeps {} MiB of results, and the child is gone", SET_RESULT_BYTES_MAX >> 20)
+            format!("the child was discarded, or its set had {} MiB of results", SET_RESULT_BYTES_MAX >> 20)
         } else {
             "`memory_max_bytes` or a disk was nearly full".to_owned()
         };

@@ -1,4 +1,4 @@
-//! `POST /work/discard` and `/dead-letters`.
+//! `/dead-letters`.
 
 use crate::{
     http::{
@@ -6,45 +6,9 @@ use crate::{
         call::{Call, consistency},
     },
     node::Consistency,
-    queue::{
-        Action, DeadLettersView, DiscardJobs, JobState, LIMIT_MAX, Patch, QueueName, Rev,
-        SetDeadLetterLimits, State,
-    },
-    wire::{
-        DeadLettersResponse, DiscardRequest, DiscardResponse, Discarded, ReadQuery,
-        SetDeadLettersRequest,
-    },
+    queue::{Action, DeadLettersView, LIMIT_MAX, Patch, Rev, SetDeadLetterLimits, State},
+    wire::{DeadLettersResponse, ReadQuery, SetDeadLettersRequest},
 };
-
-pub(super) async fn discard(mut call: Call) -> Result<Reply, Failure> {
-    let DiscardRequest { which, request_id } = DiscardRequest::parse(&call.body_alone()?)?;
-    let (queue, action) = match which {
-        Discarded::Job { work_id } => (None, Action::DiscardJob(work_id)),
-        Discarded::Jobs(jobs) => {
-            let discard = DiscardJobs { queue: jobs.queue.clone(), limit: jobs.limit };
-            (Some(jobs.queue), Action::DiscardJobs(discard))
-        }
-    };
-    let (done, rev) = call.operate(request_id, action).await?;
-    let more = match queue {
-        Some(queue) => has_more(&call, queue).await,
-        None => false,
-    };
-    let status = "discarded".to_owned();
-    let (count, duplicate) = (done.count.unwrap_or_default(), done.duplicate);
-    Ok(Reply::ok(&DiscardResponse { status, count, more, duplicate, rev }).at(rev))
-}
-
-/// Whether failed jobs are left. `false` if that is unknown: the deletion is already done, so the
-/// call must not fail.
-async fn has_more(call: &Call, queue: QueueName) -> bool {
-    let failed = |state: &State| {
-        let by_status = state.queue(&queue).map(|queue| queue.totals.by_status);
-        by_status.is_some_and(|by_status| by_status.contains_key(&JobState::Failed))
-    };
-    let view = call.server.handle.read(Consistency::Linearizable, call.hold, failed).await;
-    view.is_ok_and(|view| view.value)
-}
 
 pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     let ReadQuery { freshness, .. } = ReadQuery::parse(call.query.as_deref())?;

@@ -21,7 +21,10 @@ pub(super) async fn history(call: Call) -> Result<Reply, Failure> {
     let query = HistoryQuery::parse(call.query.as_deref())?;
     let HistoryQuery { ref states, limit, freshness } = query;
     let handle = &call.server.handle;
-    let looked = |state: &State| (state.history(states, limit), state.wall(), state.retention());
+    let reach = call.reach();
+    let looked = |state: &State| {
+        (state.history_within(reach.as_ref(), states, limit), state.wall(), state.retention())
+    };
     let view = handle.read(consistency(freshness), call.hold, looked).await?;
     let (mut kept, now, RetentionView { retention_ms, .. }) = view.value;
     // Failed jobs outlast a short retention, so the archive may have newer jobs.
@@ -35,12 +38,12 @@ pub(super) async fn history(call: Call) -> Result<Reply, Failure> {
     page.extend(kept.into_iter().map(|job| (job, false)));
     let archived = page.fill_from_archive(&call, query.states, older).await;
     handle.fill_payloads(page.jobs.iter_mut().map(|(job, _)| &mut job.payload.bytes)).await?;
-    let shown = |(job, is_archived)| {
-        call.shown(if is_archived { views::archived(job) } else { views::whole(job, now) })
+    let convert = |(job, is_archived)| {
+        if is_archived { views::archived(job) } else { views::whole(job, now) }
     };
     let body = HistoryResponse {
         count: page.jobs.len(),
-        history: page.jobs.into_iter().map(shown).collect(),
+        history: call.show_all(page.jobs.into_iter().map(convert).collect()).await?,
         archive_unavailable: archived.err().map(|unavailable| unavailable.to_string()),
         rev: view.rev,
     };
@@ -88,6 +91,7 @@ impl PageBuilder {
         let kept = self.jobs.iter().map(|(job, _)| job).chain(&older);
         let wanted = ArchiveQuery {
             states,
+            reach: call.reach(),
             except: kept.map(|job| (job.number, job.id.clone())).collect(),
             limit: self.limit - self.jobs.len(),
             bytes_max: HISTORY_BYTES.saturating_sub(self.bytes),

@@ -175,6 +175,11 @@ async fn with_copies(
     freshness: Freshness,
 ) -> VisibleJob {
     let mut copies = call.server.handle.logs().list(id).await;
+    if !matches!(job.value, Some(JobOrTombstone::Job(_))) {
+        // The stores delete the output of an erased job a moment later.
+        let erased = call.server.handle.logs().erased();
+        copies.retain(|header| !erased.contains(header.number));
+    }
     let mut newest = copies.merged().iter().map(|log| log.header.generation()).max();
     if newest.is_some() && !matches!(job.value, Some(JobOrTombstone::Job(_))) {
         // A later job with this id may have left no output.

@@ -11,6 +11,7 @@ mod cluster;
 mod dashboard;
 mod dead_letters;
 mod dependencies;
+mod erase;
 mod events;
 mod history;
 mod jobs;

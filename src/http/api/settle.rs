@@ -11,7 +11,7 @@ use crate::{
         convert::{JobHint, command, present},
     },
     node::{Consistency, LeaseWatch},
-    queue::{AttemptMark, Command, Heartbeat, JobId, LeaseRef, Outcome, Retry, State},
+    queue::{AttemptMark, Command, Heartbeat, JobId, LeaseRef, Outcome, Retry, State, Version},
     wire::{
         AndClaim, AndNext, ApiError, ClaimKind, ClaimRequest, CompleteBatchRequest,
         CompleteBatchResponse, CompleteRequest, Done, FailRequest, HeartbeatRequest,
@@ -176,7 +176,9 @@ pub(super) async fn fail(mut call: Call) -> Result<Reply, Failure> {
     let AndClaim { request: mut fail, next } = AndClaim::<FailRequest>::parse(&call.body_alone()?)?;
     let forget = mem::take(&mut fail.forget);
     let interrupted = fail.interrupted;
-    let (work_id, pause_ms) = (fail.work_id.clone(), fail.pause_share_ms);
+    let work_id = fail.work_id.clone();
+    let holding = LeaseRef { job: work_id.clone(), token: fail.token };
+    let mut commands = pauses(&call, &holding, fail.pause_share_ms, fail.pause_queue_ms);
     if let Some(min_ms) =
         fail.min_backoff_ms.filter(|_| fail.retry_in_ms.is_none() && fail.retry != Some(false))
     {
@@ -190,16 +192,28 @@ pub(super) async fn fail(mut call: Call) -> Result<Reply, Failure> {
     }
     let mark = (!forget.is_empty())
         .then(|| Command::MarkAttempt(fail.holding.clone(), AttemptMark::Forget(forget)));
-    let pause = command::pause_share(&fail.holding, pause_ms);
-    let commands = pause.into_iter().chain(mark).chain([Command::Fail(fail)]).collect();
+    commands.extend(mark);
+    commands.push(Command::Fail(fail));
     end(&call, work_id, commands, next, Vec::new()).await
 }
 
 pub(super) async fn release(mut call: Call) -> Result<Reply, Failure> {
     let release = ReleaseRequest::parse(&call.body_alone()?)?;
-    let (work_id, pause_ms) = (release.work_id.clone(), release.pause_share_ms);
-    let release = command::release(release);
-    let pause = command::pause_share(&release.release.holding, pause_ms);
-    let commands = pause.into_iter().chain([release.command()]).collect();
+    let work_id = release.work_id.clone();
+    let holding = LeaseRef { job: work_id.clone(), token: release.token };
+    let mut commands = pauses(&call, &holding, release.pause_share_ms, release.pause_queue_ms);
+    commands.push(command::release(release).command());
     end(&call, work_id, commands, None, Vec::new()).await
+}
+
+/// The commands for the pauses that a worker asks for. A cluster that can't pause a queue yet still takes the worker's report.
+fn pauses(
+    call: &Call,
+    holding: &LeaseRef,
+    share_ms: Option<u64>,
+    queue_ms: Option<u64>,
+) -> Vec<Command> {
+    let queue_ms = queue_ms.filter(|_| call.server.handle.has_log_version(Version::TENTH));
+    let share = command::pause_share(holding, share_ms);
+    share.into_iter().chain(command::pause_queue(holding, queue_ms)).collect()
 }

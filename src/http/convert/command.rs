@@ -12,13 +12,13 @@ use serde_json::value::RawValue;
 use super::present;
 use crate::{
     queue::{
-        Action, Add, AddUnique, AddWithConditions, Backoff, Claim, ClaimWithCapacity, Command,
-        Complete, CompleteUnique, CompleteWithConditions, Conditions, ConfigureQueue, Delay, Fail,
-        Filter, Heartbeat, HeartbeatItem, JobChange, JobId, LeaseRef, MissedRunPolicy,
+        Action, Add, AddUnique, AddWithConditions, Backoff, COST_TAG, Claim, ClaimWithCapacity,
+        Command, Complete, CompleteUnique, CompleteWithConditions, Conditions, ConfigureQueue,
+        Delay, Fail, Filter, Heartbeat, HeartbeatItem, JobChange, JobId, LeaseRef, MissedRunPolicy,
         NAME_DEFAULT, Need, NewJob, OnDuplicate, OverlapPolicy, PRIORITY_DEFAULT, Patch,
-        PauseShare, Payload, QueueName, RankedClaim, Recurrence, Release, ReleaseWithDetails,
-        RequestId, Resource, Retry, RetryJobs, ScheduleName, SetPlacement, SetQueue,
-        SetRetryPolicy, SetSchedule, SetShareLimits, UNIQUE_TAG, WallMs, WorkType,
+        PauseShare, Payload, QueueName, RATE_PERIOD_MS_DEFAULT, RankedClaim, Recurrence, Release,
+        ReleaseWithDetails, RequestId, Resource, Retry, RetryJobs, ScheduleName, SetPlacement,
+        SetQueue, SetRetryPolicy, SetSchedule, SetShareLimits, UNIQUE_TAG, WallMs, WorkType,
     },
     wire,
 };
@@ -53,6 +53,9 @@ impl JobToAdd {
             request.tags.insert(UNIQUE_TAG.to_owned(), key);
             request.on_duplicate.unwrap_or_default()
         });
+        if let Some(cost) = request.cost {
+            request.tags.insert(COST_TAG.to_owned(), cost.to_string());
+        }
         Self { job: new_job(id, request), conditions, is_private, mode }
     }
 }
@@ -258,6 +261,11 @@ pub fn pause_share(holding: &LeaseRef, pause_share_ms: Option<u64>) -> Option<Co
     pause_share_ms.map(|ms| Command::PauseShare(PauseShare { holding: holding.clone(), ms }))
 }
 
+/// The same for `pause_queue_ms`.
+pub fn pause_queue(holding: &LeaseRef, pause_queue_ms: Option<u64>) -> Option<Command> {
+    pause_queue_ms.map(|ms| Command::PauseQueue(PauseShare { holding: holding.clone(), ms }))
+}
+
 pub(crate) fn set_queue(queue: QueueName, set: &wire::SetQueueRequest) -> Action {
     let placement = SetPlacement {
         is_private: match set.private {
@@ -282,6 +290,7 @@ pub(crate) fn set_queue(queue: QueueName, set: &wire::SetQueueRequest) -> Action
         dead_letters_to: set.dead_letters_to.clone(),
         dead_letters_after: set.dead_letters_after,
     };
+    let rate_period_ms = set.rate_period_ms;
     let set = SetQueue {
         queue,
         is_paused: match set.paused {
@@ -294,15 +303,18 @@ pub(crate) fn set_queue(queue: QueueName, set: &wire::SetQueueRequest) -> Action
         default_lease_ms: set.default_lease_ms,
         max_attempts: set.max_attempts,
         max_leased: set.max_leased,
-        rate_per_second: set.rate_per_second,
+        rate_per_second: if set.rate == Patch::Keep { set.rate_per_second } else { set.rate },
     };
-    if shares != SetShareLimits::default() || retries != SetRetryPolicy::default() {
-        Action::ConfigureQueue(Box::new(ConfigureQueue {
-            placement,
-            shares,
-            retries,
-            ..set.into()
-        }))
+
+    let configures = shares != SetShareLimits::default() || retries != SetRetryPolicy::default();
+    let configure =
+        |set: SetQueue| Box::new(ConfigureQueue { placement, shares, retries, ..set.into() });
+    if let Patch::Set(period_ms) = rate_period_ms
+        && period_ms != RATE_PERIOD_MS_DEFAULT
+    {
+        Action::ConfigureQueueWithPeriod(configure(set), period_ms)
+    } else if configures {
+        Action::ConfigureQueue(configure(set))
     } else if places {
         Action::PlaceQueue { set, placement }
     } else {

@@ -9,13 +9,17 @@ use crate::{
     node::{
         basics::{NotAppliedReason, Unavailable},
         job_logs::JobLogs,
+        peers::{Request, Response},
         state::{
-            ArchiveQuery, ArchiveStatus, ArchiveUnavailable, Backup, DamagedPayloads, HeldMemory,
-            Machine, Statistics,
+            ArchivePage, ArchiveQuery, ArchiveSearch, ArchiveStatus, ArchiveUnavailable, Backup,
+            DamagedPayloads, HeldMemory, Machine, Statistics,
         },
     },
-    queue::{Filter, JobId, JobNumber, JobView, PayloadBytes, State, StoredPayload},
+    queue::{ArchivedJob, Filter, JobId, JobNumber, JobView, PayloadBytes, State, StoredPayload},
 };
+
+/// How long another node may take for a step of a search in its archive.
+const PEER_SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Reads the payloads that this node stores in files.
 impl Handle {
@@ -94,6 +98,47 @@ impl Handle {
         wanted: ArchiveQuery,
     ) -> Result<Vec<JobView>, ArchiveUnavailable> {
         self.node().archive.read(move |archive| archive.history(&wanted)).await
+    }
+
+    /// Takes a step of a search in this node's archive.
+    pub async fn search_archive(
+        &self,
+        search: ArchiveSearch,
+    ) -> Result<ArchivePage<JobView>, ArchiveUnavailable> {
+        self.node().archive.search(search).await
+    }
+
+    /// Takes a step of a search for jobs to erase, oldest first, in the archives of all nodes except those in `unsearched`. Adds
+    /// the labels of the nodes that don't respond to `unsearched`.
+    pub(crate) async fn search_all_archives(
+        &self,
+        search: ArchiveSearch,
+        unsearched: &mut Vec<String>,
+    ) -> ArchivePage<ArchivedJob> {
+        let peers = &self.shared().peers;
+        let mut others = peers.all();
+        others.retain(|peer| !unsearched.contains(&peer.label));
+        let limit = search.limit;
+        let request = Request::SearchArchive(Box::new(search.clone())).encode();
+        let asked = peers.ask_each(others, &request, PEER_SEARCH_TIMEOUT);
+
+        let mut pages = Vec::new();
+        let own_label = self.status().raft.me.label;
+        if !unsearched.contains(&own_label) {
+            match self.search_archive(search).await {
+                Ok(page) => pages.push(ArchivePage::to_erase(page)),
+                Err(_) => unsearched.push(own_label),
+            }
+        }
+        for (peer, response) in asked.join_all().await {
+            match response {
+                Ok(Response::Archived(page)) => pages.push(page),
+                _ => unsearched.push(peer.label),
+            }
+        }
+
+        unsearched.sort();
+        ArchivePage::merged(pages, limit)
     }
 
     /// The state of the archive.

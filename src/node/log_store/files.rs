@@ -18,7 +18,7 @@ use super::{
     messages::{LogFragment, LogHeader, LogRequest, LogResponse, LogWrite},
     stream::Stream,
 };
-use crate::queue::{JobId, Token};
+use crate::queue::{JobId, JobNumber, Token};
 
 /// The length of the hash in a folder's name, bytes.
 const HASH_BYTES: usize = 16;
@@ -172,6 +172,17 @@ impl LogFiles {
             }
         }
         true
+    }
+
+    /// One header of each job that has output.
+    pub(super) fn headers(&self) -> impl Iterator<Item = &LogHeader> {
+        self.jobs.values().filter_map(JobFiles::header)
+    }
+
+    /// Deletes the output of the job with this id and number, if it is stored. Returns `false` if the disk failed.
+    pub(super) fn erase(&mut self, id: &JobId, number: JobNumber) -> bool {
+        let stored = self.jobs.get(id).and_then(JobFiles::header).map(|header| header.number);
+        stored != Some(number) || self.delete(id).inspect_err(|it| self.reload(id, it)).is_ok()
     }
 
     /// See [`EvictionOrder::recheck_needs`].

@@ -23,8 +23,9 @@ use crate::{
             codec::{self, CodecError, GROUP},
         },
         log_store::{LogRequest, LogResponse},
+        state::{ArchivePage, ArchiveSearch},
     },
-    queue::{Outcome, StoredPayload, WorkerId},
+    queue::{ArchivedJob, Outcome, StoredPayload, WorkerId},
 };
 
 /// The version of the layout of requests and responses.
@@ -129,6 +130,8 @@ pub(crate) enum Request {
         /// The workers.
         workers: Vec<WorkerId>,
     },
+    /// Takes a step of a search for jobs to erase in the receiver's archive.
+    SearchArchive(Box<ArchiveSearch>),
 }
 
 /// The commands of one caller.
@@ -211,6 +214,8 @@ pub(crate) enum Response {
     Fitness(ServerFitness),
     /// The response of a busy node to [`Request::HearingAndLoad`].
     BusyHearing(WorkerLivenessReport),
+    /// The response to [`Request::SearchArchive`].
+    Archived(ArchivePage<ArchivedJob>),
 }
 
 #[derive(Serialize, Deserialize)]

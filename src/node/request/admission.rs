@@ -119,6 +119,7 @@ impl PriorityLane {
             | Command::CompleteWith(_)
             | Command::CompleteUnique(_)
             | Command::PauseShare(_)
+            | Command::PauseQueue(_)
             | Command::SetLease(_)
             | Command::CancelLate(_)
             | Command::Fail(_)

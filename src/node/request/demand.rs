@@ -39,6 +39,7 @@ pub(super) fn refused_from(command: &Command) -> Pressure {
         | Command::ReleaseWith(_)
         | Command::SetShortage(_)
         | Command::PauseShare(_)
+        | Command::PauseQueue(_)
         | Command::SetLease(_)
         | Command::Cancel(_)
         | Command::CancelLate(_)
@@ -139,6 +140,7 @@ fn action_refused_from(action: &Action) -> Pressure {
         | Action::PlaceQueue { .. }
         | Action::CreateProvisionalQueue(_)
         | Action::ConfigureQueue(_)
+        | Action::ConfigureQueueWithPeriod(..)
         | Action::PauseShare { ms: 1.., .. }
         | Action::DrainWorker { .. } => Pressure::NoResults,
         Action::PauseQueue { .. }
@@ -147,6 +149,8 @@ fn action_refused_from(action: &Action) -> Pressure {
         | Action::DeleteQueue(_)
         | Action::DiscardJob(_)
         | Action::DiscardJobs(_)
+        | Action::EraseArchived(_)
+        | Action::PauseQueueFor { .. }
         | Action::BoundDeadLetters(_)
         | Action::SetRetention(_)
         | Action::PauseSchedule { .. }
@@ -208,6 +212,7 @@ fn extra_cost(command: &Command) -> ExtraCommandCost<'_> {
         | Command::ReleaseWith(_)
         | Command::SetShortage(_)
         | Command::PauseShare(_)
+        | Command::PauseQueue(_)
         | Command::SetLease(_)
         | Command::Cancel(_)
         | Command::CancelLate(_)
@@ -251,10 +256,13 @@ fn action_extra_cost(action: &Action) -> ExtraCommandCost<'_> {
         | Action::RetryOnly { .. }
         | Action::DiscardJob(_)
         | Action::DiscardJobs(_)
+        | Action::EraseArchived(_)
+        | Action::PauseQueueFor { .. }
         | Action::SetQueue(_)
         | Action::PlaceQueue { .. }
         | Action::CreateProvisionalQueue(_)
         | Action::ConfigureQueue(_)
+        | Action::ConfigureQueueWithPeriod(..)
         | Action::PauseQueue { .. }
         | Action::PurgeQueue(_)
         | Action::DeleteQueue(_)
@@ -352,6 +360,7 @@ mod tests {
             | Command::Heartbeat(_)
             | Command::SetLease(_)
             | Command::PauseShare(_)
+            | Command::PauseQueue(_)
             | Command::Fail(_)
             | Command::Release(_)
             | Command::ReleaseWith(_)
@@ -396,6 +405,7 @@ mod tests {
             | Action::PlaceQueue { .. }
             | Action::CreateProvisionalQueue(_)
             | Action::ConfigureQueue(_)
+            | Action::ConfigureQueueWithPeriod(..)
             | Action::PauseShare { .. }
             | Action::DrainWorker { .. } => Pressure::NoResults,
             Action::PauseQueue { .. }
@@ -403,6 +413,8 @@ mod tests {
             | Action::DeleteQueue(_)
             | Action::DiscardJob(_)
             | Action::DiscardJobs(_)
+            | Action::EraseArchived(_)
+            | Action::PauseQueueFor { .. }
             | Action::BoundDeadLetters(_)
             | Action::SetRetention(_)
             | Action::PauseSchedule { .. }

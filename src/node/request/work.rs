@@ -253,6 +253,7 @@ fn steps(command: &Command) -> usize {
         | Command::ReleaseWith(_)
         | Command::SetShortage(_)
         | Command::PauseShare(_)
+        | Command::PauseQueue(_)
         | Command::SetLease(_)
         | Command::Cancel(_)
         | Command::CancelLate(_)
@@ -287,7 +288,10 @@ fn steps_of_action(action: &Action) -> usize {
             usize::try_from(*limit).unwrap_or(usize::MAX)
         }
         Action::OnJobs(on) => on.jobs.len().max(1),
-        Action::ConfigureQueue(configure) if configure.shares.max_leased != Patch::Keep => {
+        Action::EraseArchived(erase) => erase.jobs.len().max(1),
+        Action::ConfigureQueue(configure) | Action::ConfigureQueueWithPeriod(configure, _)
+            if configure.shares.max_leased != Patch::Keep =>
+        {
             STEPS_TO_LIMIT_SHARES
         }
         Action::RetryFrom { .. } => STEPS_TO_FORGET,

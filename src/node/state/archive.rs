@@ -6,6 +6,7 @@
 
 use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
+use serde::{Deserialize, Serialize};
 use tokio::{
     sync::Semaphore,
     task::spawn_blocking,
@@ -13,7 +14,10 @@ use tokio::{
 };
 
 use super::PayloadStore;
-use crate::queue::{Job, JobId, JobNumber, JobState, JobView};
+use crate::queue::{
+    ArchivedJob, ErasedJobs, Filter, Job, JobId, JobNumber, JobState, JobView, Order, PARENT_TAG,
+    QueueRestriction,
+};
 
 /// How many reads of the archive may run at once. Each blocks a thread while the disk works.
 const READS_MAX: usize = 4;
@@ -34,6 +38,19 @@ pub trait Archive: fmt::Debug + Send + Sync {
 
     /// The jobs that left the state last, latest first. Blocks on the disk.
     fn history(&self, wanted: &ArchiveQuery) -> Result<Vec<JobView>, ArchiveUnavailable>;
+
+    /// Takes one short step of a search. The first step finds every job that was offered before it. Blocks on the disk.
+    fn search(&self, _search: &ArchiveSearch) -> Result<ArchivePage<JobView>, ArchiveUnavailable> {
+        Ok(ArchivePage { jobs: Vec::new(), next: None })
+    }
+
+    /// Hides these jobs from all reads, and stores them no more. Called while a log entry is applied, so it must not do IO or wait.
+    fn erase(&self, _erased: ErasedJobs) {}
+
+    /// Rewrites its files without the erased jobs. Blocks, perhaps for minutes.
+    fn compact(&self) -> Result<(), ArchiveUnavailable> {
+        Ok(())
+    }
 
     /// The state of the archive. Does no IO.
     fn status(&self) -> ArchiveStatus;
@@ -91,12 +108,74 @@ impl From<Arc<Job>> for RemovedJob {
 pub struct ArchiveQuery {
     /// Only jobs in these states; empty for all states.
     pub states: Vec<JobState>,
+    /// The queues that the caller may see, if it has only some.
+    pub reach: Option<QueueRestriction>,
     /// Jobs to leave out, because the caller already found them in the replicated state.
     pub except: BTreeMap<JobNumber, JobId>,
     /// The maximum number of jobs.
     pub limit: usize,
     /// The maximum total size of the records, bytes. A single larger job is still returned.
     pub bytes_max: usize,
+}
+
+/// A job's place in the archive, by the time at which it ended. It is the same on every node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ArchivePosition(pub u128);
+
+/// One step of a search.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ArchiveSearch {
+    /// The jobs to find, and their order.
+    pub filter: Filter,
+    /// The position to continue after.
+    pub after: ArchivePosition,
+    /// The maximum number of jobs.
+    pub limit: usize,
+}
+
+/// The result of a step. It may have few jobs, or none, before the end.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ArchivePage<T> {
+    /// The jobs that were found, in the filter's order.
+    pub jobs: Vec<(ArchivePosition, T)>,
+    /// The position to continue after; `None` at the end.
+    pub next: Option<ArchivePosition>,
+}
+
+impl ArchivePosition {
+    /// The position before all jobs, in this order.
+    pub const fn start(order: Order) -> Self {
+        match order {
+            Order::OldestFirst => Self(u128::MIN),
+            Order::NewestFirst => Self(u128::MAX),
+        }
+    }
+}
+
+impl ArchivePage<ArchivedJob> {
+    /// Keeps only what is needed to erase the jobs of a page.
+    pub(crate) fn to_erase(page: ArchivePage<JobView>) -> Self {
+        let jobs = page.jobs.into_iter().map(|(position, job)| {
+            let parent = job.tags.get(PARENT_TAG).and_then(|id| JobId::parse(id).ok());
+            (position, ArchivedJob { number: job.number, id: job.id, parent })
+        });
+        Self { jobs: jobs.collect(), next: page.next }
+    }
+
+    /// Merges the same step in several archives, oldest first. The result ends where the first of them has stopped.
+    pub(crate) fn merged(pages: Vec<Self>, limit: usize) -> Self {
+        let mut next = pages.iter().filter_map(|page| page.next).min();
+        let found = pages.into_iter().flat_map(|page| page.jobs);
+        let searched: BTreeMap<_, _> =
+            found.filter(|(position, _)| next.is_none_or(|next| *position <= next)).collect();
+
+        let mut jobs: Vec<_> = searched.into_iter().collect();
+        if jobs.len() > limit {
+            jobs.truncate(limit);
+            next = jobs.last().map(|(position, _)| *position);
+        }
+        Self { jobs, next }
+    }
 }
 
 /// The state of an archive.
@@ -148,7 +227,7 @@ impl Archive for NoArchive {
 }
 
 /// Reads the archive on separate threads, a few reads at a time, each with a deadline.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct ArchiveReads {
     archive: Arc<dyn Archive>,
     permits: Arc<Semaphore>,
@@ -164,6 +243,21 @@ impl ArchiveReads {
         self.archive.status()
     }
 
+    /// Takes a step of a search. A node that keeps no archive finds nothing.
+    pub(crate) async fn search(
+        &self,
+        search: ArchiveSearch,
+    ) -> Result<ArchivePage<JobView>, ArchiveUnavailable> {
+        self.run(move |archive| archive.search(&search)).await
+    }
+
+    /// Rewrites the archive without the erased jobs. That may take minutes.
+    pub(crate) async fn compact(&self) -> Result<(), ArchiveUnavailable> {
+        let archive = Arc::clone(&self.archive);
+        let compacted = spawn_blocking(move || archive.compact()).await;
+        compacted.unwrap_or_else(|failed| Err(ArchiveUnavailable(failed.to_string())))
+    }
+
     /// Reads the archive. Fails if it is unavailable, or if the disk takes too long.
     pub(crate) async fn read<T: Send + 'static>(
         &self,
@@ -173,6 +267,13 @@ impl ArchiveReads {
         if !status.is_available {
             return Err(ArchiveUnavailable(status.detail));
         }
+        self.run(ask).await
+    }
+
+    async fn run<T: Send + 'static>(
+        &self,
+        ask: impl FnOnce(&dyn Archive) -> Result<T, ArchiveUnavailable> + Send + 'static,
+    ) -> Result<T, ArchiveUnavailable> {
         let is_late = |_| ArchiveUnavailable("the archive did not answer in time".to_owned());
         let deadline = Instant::now() + READ_TIMEOUT;
         let permit = timeout_at(deadline, Arc::clone(&self.permits).acquire_owned());

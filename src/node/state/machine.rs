@@ -205,6 +205,7 @@ impl StateMachine for Machine {
         }
         failures.note(ends, &applied.outcomes, &self.state);
         self.observers.publish_access(self.state.access());
+        self.observers.publish_erased(self.state.erased());
         let departed = (applied.departed, &self.payloads);
         let mut changes = applied.changes;
         drop_needless_wake_ups(&mut changes, &applied.outcomes, &self.state);
@@ -286,6 +287,7 @@ impl StateMachine for Machine {
         self.observers.publish_size(self.footprint(), &self.state);
         self.publish_deadlines();
         self.observers.publish_access(self.state.access());
+        self.observers.publish_erased(self.state.erased());
         self.observers.job_ends().wake_all();
         self.observers.job_changes().wake_all();
         self.observers.losses().respond_to_all();

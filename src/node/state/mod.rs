@@ -22,7 +22,8 @@ mod unused;
 
 pub(crate) use archive::ArchiveReads;
 pub use archive::{
-    Archive, ArchiveQuery, ArchiveStatus, ArchiveUnavailable, NoArchive, RemovedJob,
+    Archive, ArchivePage, ArchivePosition, ArchiveQuery, ArchiveSearch, ArchiveStatus,
+    ArchiveUnavailable, NoArchive, RemovedJob,
 };
 pub(crate) use backup::Backups;
 pub use backup::{Backup, BackupError, BackupVerifier, DamagedPayloads};

@@ -17,7 +17,8 @@ use super::{
 use crate::{
     node::basics::Clock,
     queue::{
-        AccessControl, AuditRecord, Change, Deadlines, RemovedJobs, Rev, State, Transition, WallMs,
+        AccessControl, AuditRecord, Change, Deadlines, ErasedJobs, RemovedJobs, Rev, State,
+        Transition, WallMs,
     },
 };
 
@@ -71,6 +72,7 @@ pub(crate) struct Observers {
     job_counters: JobCounters,
     deadlines: watch::Sender<Deadlines>,
     access: watch::Sender<AccessControl>,
+    erased: watch::Sender<ErasedJobs>,
     /// [`AccessControl::is_closed`], for connections between servers.
     is_closed: Arc<AtomicBool>,
     clock: Arc<dyn Clock>,
@@ -108,6 +110,7 @@ impl Observers {
             job_counters: JobCounters::new(WallMs(clock.wall_ms())),
             deadlines: watch::Sender::default(),
             access: watch::Sender::new(access),
+            erased: watch::Sender::default(),
             is_closed,
             clock,
             applied_ms: AtomicU64::default(),
@@ -240,6 +243,20 @@ impl Observers {
             }
             has_changed
         });
+    }
+
+    /// Follows the jobs that were erased.
+    pub(crate) fn erased_changes(&self) -> watch::Receiver<ErasedJobs> {
+        self.erased.subscribe()
+    }
+
+    /// Publishes the erased jobs, if they have changed.
+    pub(super) fn publish_erased(&self, next: &ErasedJobs) {
+        if next.is_empty() || self.erased.borrow().is_unchanged(next) {
+            return;
+        }
+        self.archive.erase(next.clone());
+        self.erased.send_replace(next.clone());
     }
 
     /// Publishes the deadlines of the state.

@@ -190,6 +190,8 @@ mod tests {
             ..QueueTotals::default()
         };
         QueueView {
+            rate_period_ms: None,
+            paused_until: None,
             share_limits: queue::ShareLimits::default(),
             retry_policy: queue::RetryPolicy::default(),
             notes: queue::Notes::default(),

@@ -167,7 +167,7 @@ impl Indexes {
         }
         for (share, times) in &state.share_times {
             indexes.share_loads.ends.extend(times.next().map(|at| (at, share.clone())));
-            indexes.size += share.weigh();
+            indexes.size += (share, times).weigh();
         }
         indexes.next_times.extend(state.schedules.values().filter_map(Schedule::waits_for));
         let tokens = state.access.tokens();

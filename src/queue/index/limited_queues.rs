@@ -10,13 +10,13 @@ use crate::{ClockMs, QueueName, queues::queue::QueueRecord};
 pub(crate) struct LimitedQueues {
     /// The queues with `max_jobs` or `max_bytes`.
     pub(crate) on_adds: BTreeSet<QueueName>,
-    /// The queues with `max_leased` or `rate_per_second`.
+    /// The queues with `max_leased` or a rate, and those whose next start is a probe after a pause.
     pub(crate) on_grants: BTreeSet<QueueName>,
     /// The queues with `reserve_after_ms`.
     pub(crate) reserving: BTreeSet<QueueName>,
     /// The queues with `dead_letters_to`.
     pub(crate) moving: BTreeSet<QueueName>,
-    /// The queues that have used up their rate for the current second, and the end of that second.
+    /// The queues that have used up their rate or are paused for a time, and when that ends.
     windows: BTreeSet<(ClockMs, QueueName)>,
     /// The queues with purged jobs that aren't cleared yet.
     pub(crate) purging: BTreeSet<QueueName>,
@@ -29,7 +29,8 @@ impl LimitedQueues {
         if settings.max_jobs.is_some() || settings.max_bytes.is_some() {
             self.on_adds.insert(name.clone());
         }
-        if settings.max_leased.is_some() || settings.rate_per_second.is_some() {
+        let has_limit = settings.max_leased.is_some() || settings.rate_per_second.is_some();
+        if has_limit || record.throttle.probe_ms.is_some() {
             self.on_grants.insert(name.clone());
         }
         if record.placement.reserve_after_ms.is_some() {
@@ -38,7 +39,7 @@ impl LimitedQueues {
         if record.retry_policy.dead_letters_to.is_some() {
             self.moving.insert(name.clone());
         }
-        if let Some(ends_at) = record.full_until() {
+        if let Some(ends_at) = record.throttled_until() {
             self.windows.insert((ends_at, name.clone()));
         }
         if !record.purges.is_empty() {
@@ -54,17 +55,17 @@ impl LimitedQueues {
         self.purging.remove(name);
         self.reserving.remove(name);
         self.moving.remove(name);
-        if let Some(ends_at) = record.full_until() {
+        if let Some(ends_at) = record.throttled_until() {
             self.windows.remove(&(ends_at, name.clone()));
         }
     }
 
-    /// Returns the end of the first used-up second.
+    /// Returns the first end of a used-up rate or a timed pause.
     pub(crate) fn next_window(&self) -> Option<ClockMs> {
         self.windows.first().map(|first| first.0)
     }
 
-    /// Returns the first queue whose used-up second has ended.
+    /// Returns the first queue whose used-up rate or timed pause is over.
     pub(crate) fn window_over(&self, clock: ClockMs) -> Option<&QueueName> {
         self.windows.first().filter(|first| first.0 <= clock).map(|first| &first.1)
     }

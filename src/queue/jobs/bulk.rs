@@ -2,13 +2,14 @@
 
 use crate::{
     BulkAction, BulkCommand, CallEffect, Cancel, Change, CommandReply, Dependencies, JobId,
-    JobNumber, RETRY_MAX, Rejection, State, jobs::changes::can_apply,
+    JobNumber, QueueRestriction, RETRY_MAX, Rejection, State, jobs::changes::can_apply,
 };
 
 impl State {
     pub(crate) fn on_jobs(
         &mut self,
         on: &BulkCommand,
+        reach: Option<&QueueRestriction>,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         if on.jobs.len() > RETRY_MAX as usize {
@@ -17,7 +18,7 @@ impl State {
         }
         let (mut count, mut stopped, mut next) = (0, None, on.next);
         for number in &on.jobs {
-            let Some(id) = self.job_to_act_on(on, *number) else { continue };
+            let Some(id) = self.job_to_act_on(on, reach, *number) else { continue };
             match self.act_on(&id, on, changes) {
                 Ok(()) => count += 1,
                 Err(Rejection::Full { reason, .. }) => {
@@ -32,10 +33,16 @@ impl State {
     }
 
     /// Returns the id of the job with this number, if it still has one of the required states and the action is safe.
-    fn job_to_act_on(&self, on: &BulkCommand, number: JobNumber) -> Option<JobId> {
+    fn job_to_act_on(
+        &self,
+        on: &BulkCommand,
+        reach: Option<&QueueRestriction>,
+        number: JobNumber,
+    ) -> Option<JobId> {
         let job = self.jobs.get(number)?;
         let state = self.state_now(job);
         let is_valid = can_apply(&on.action, state, self.version)
+            && self.is_within(reach, number, &on.action)
             && (on.states.is_empty() || on.states.contains(&state));
         let is_retry =
             matches!(on.action, BulkAction::Retry | BulkAction::RetryIgnoringDependencies);
@@ -56,7 +63,7 @@ impl State {
             }
             BulkAction::MoveBack => self.move_back(id, on.by.as_ref(), changes),
             BulkAction::Cancel => self.cancel(&Cancel { job: id.clone() }, changes),
-            BulkAction::Discard => self.discard_job(id),
+            BulkAction::Discard => self.discard_job(id, changes),
             BulkAction::Change(change) => self.change_job(id, change, on.by.as_ref(), changes),
         }
         .map(drop)

@@ -324,6 +324,7 @@ pub(crate) fn can_apply(action: &BulkAction, state: JobState, version: Version) 
         }
         BulkAction::MoveBack => can_move_back(state),
         BulkAction::Cancel => !state.is_terminal(),
+        BulkAction::Discard if version >= Version::TENTH => state.is_terminal(),
         BulkAction::Discard => state == JobState::Failed,
         BulkAction::Change(_) => !matches!(state, JobState::Claimed | JobState::Running),
     }

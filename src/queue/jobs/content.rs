@@ -7,7 +7,7 @@ use crate::{
 /// The tags that carry trace context. Since version 7 they aren't content, because a repeat may come from another trace.
 const TRACE_TAGS: [&str; 4] = ["traceparent", "tracestate", "baggage", "sentry-trace"];
 
-fn is_trace_tag(name: &str) -> bool {
+pub(crate) fn is_trace_tag(name: &str) -> bool {
     TRACE_TAGS.contains(&name)
 }
 

@@ -8,14 +8,11 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    CallEffect, ClockMs, CommandReply, DiscardJobs, Job, JobId, JobNumber, JobState, LIMIT_MAX,
-    QueueName, RETRY_MAX, Rejection, SetDeadLetterLimits, State, Version,
+    CallEffect, ClockMs, CommandReply, Job, JobId, JobNumber, LIMIT_MAX, QueueName, Rejection,
+    SetDeadLetterLimits, State, Version,
     model::job::{EndState, Phase},
     state::FoundJobOrTombstone,
 };
-
-/// The most dependencies of the jobs that one discard removes. Its response says that there are more jobs.
-const DISCARDED_DEPENDENCIES_MAX: usize = 50_000;
 
 /// Limits for the dead letters that stay after their retention. Beyond either limit, the queue that uses most of it
 /// loses its oldest. [`LIMIT_MAX`] stands for no limit.
@@ -247,53 +244,6 @@ impl State {
             self.remove_finished(number);
             self.on_forgotten(id, true);
         }
-    }
-
-    pub(crate) fn discard_job(&mut self, id: &JobId) -> Result<CommandReply, Rejection> {
-        let Some(kept) = self.find(id) else {
-            return Err(Rejection::JobNotFound { job: id.clone() });
-        };
-        let state = kept.state();
-        if state != JobState::Failed {
-            return Err(Rejection::WrongState { job: id.clone(), state });
-        }
-        let FoundJobOrTombstone::Job(job) = kept else {
-            return Ok(CommandReply::Discarded { once: CallEffect::Duplicate, count: 0 });
-        };
-        let number = job.number;
-        self.discard_all(&[number])
-    }
-
-    pub(crate) fn discard_jobs(
-        &mut self,
-        discard: &DiscardJobs,
-    ) -> Result<CommandReply, Rejection> {
-        self.existing(&discard.queue)?;
-        if !(1..=RETRY_MAX).contains(&discard.limit) {
-            return Err(invalid("limit", format!("must be 1 to {RETRY_MAX}")));
-        }
-        let counts = self.indexes.counts.queues.get(&discard.queue);
-        let failed = counts.into_iter().flat_map(|it| it.in_terminal_state(JobState::Failed));
-        let mut dependencies = 0;
-        let fits = |number: &JobNumber| {
-            dependencies += self.job_numbered(*number).depends_on().len();
-            dependencies <= DISCARDED_DEPENDENCIES_MAX || self.version < Version::SEVENTH
-        };
-        let chosen: Vec<JobNumber> = failed.take(discard.limit as usize).take_while(fits).collect();
-        self.discard_all(&chosen)
-    }
-
-    fn discard_all(&mut self, numbers: &[JobNumber]) -> Result<CommandReply, Rejection> {
-        if numbers.len() as u64 > self.free_tombstone_slots() {
-            return Err(self.full());
-        }
-        if !numbers.is_empty() {
-            self.rev.0 += 1;
-        }
-        for number in numbers {
-            self.bury(*number);
-        }
-        Ok(CommandReply::Discarded { once: CallEffect::First, count: numbers.len() as u64 })
     }
 
     pub(crate) fn bound_dead_letters(

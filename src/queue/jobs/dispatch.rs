@@ -64,6 +64,10 @@ impl State {
                 closed += 1;
                 continue;
             }
+            if self.waits_for_rate(next.number()) {
+                closed += 1;
+                continue;
+            }
             if self.version >= Version::SEVENTH && claim.max > 1 {
                 bytes += self.job_numbered(next.number()).claim_bytes();
                 if !granted.is_empty()
@@ -124,7 +128,7 @@ impl State {
         let token = Token(self.rev.0 + 1); // the revision after the transition
         self.count_grant(number, token);
         if self.indexes.ready.has_shares() {
-            self.count_share_grant(number);
+            self.count_share_grant(number, token);
         }
         let (clock, wall, version) = (self.clock, self.wall, self.version);
         let (mut forgotten, mut grant, mut is_plain) = (None, None, true);
@@ -187,36 +191,6 @@ impl State {
         }
     }
 
-    /// Returns the grant of an unstarted job to the rates of its queue and its share, unless their periods have ended since.
-    pub(crate) fn refund_grant(
-        &mut self,
-        number: JobNumber,
-        token: Token,
-        changes: &mut Vec<Change>,
-    ) {
-        let job = self.job_numbered(number);
-        let (queue, share) = (job.attributes.queue.clone(), job.share_in_queue());
-        if self.indexes.bounds.on_grants.contains(&queue)
-            && self.edit_queue(&queue, |record| record.refund_grant(token))
-        {
-            changes.push(Change::Opened { queue });
-        }
-        changes.extend(share.and_then(|share| self.refund_share_grant(&share, token)));
-    }
-
-    /// Counts a granted job against the rate limit of its queue, if there is one.
-    fn count_grant(&mut self, number: JobNumber, token: Token) {
-        if self.indexes.bounds.on_grants.is_empty() {
-            return;
-        }
-        let job = self.jobs.get(number).expect("indexes contain only jobs of the state");
-        if self.indexes.bounds.on_grants.contains(&job.attributes.queue) {
-            let (queue, clock) = (job.attributes.queue.clone(), self.clock);
-            let token = (self.version >= Version::SEVENTH).then_some(token);
-            self.edit_queue(&queue, |record| record.count_grant(clock, token));
-        }
-    }
-
     /// Reacts to a change in the number of leased jobs of a limited queue, which was `before`. Each freed slot is
     /// announced, even if others are free too, because a claim that was woken before may take only one job.
     pub(crate) fn on_leased(&mut self, queue: &QueueName, before: u64, changes: &mut Vec<Change>) {
@@ -257,17 +231,6 @@ impl State {
         let was_open = ready.is_open(queue);
         ready.set_open(queue, is_open);
         is_open && !was_open && ready.has_jobs(queue)
-    }
-
-    /// Ends the first used-up second of a queue's rate limit that is over. `false` if there is none.
-    pub(crate) fn end_window(&mut self, changes: &mut Vec<Change>) -> bool {
-        let Some(queue) = self.indexes.bounds.window_over(self.clock).cloned() else {
-            return false;
-        };
-        if self.edit_queue(&queue, |record| record.window = None) {
-            changes.push(Change::Opened { queue });
-        }
-        true
     }
 }
 

@@ -186,6 +186,7 @@ impl State {
             }
             if known.is_none() {
                 self.check_dependencies(index, job, &names)?;
+                self.check_cost(index, job, job_conditions)?;
             }
             if may_have_duplicates {
                 in_batch.insert(&job.id, content_hash);

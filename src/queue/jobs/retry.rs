@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     CallEffect, Change, CommandReply, Delay, Job, JobId, JobMarks, JobNumber, JobState,
-    OnDependencyFailure, RETRY_MAX, Rejection, RetryJobs, SavedRefusal, State, Version,
-    WAIT_TIMEOUT_MS_MAX,
+    OnDependencyFailure, QueueRestriction, RETRY_MAX, Rejection, RetryJobs, SavedRefusal, State,
+    Version, WAIT_TIMEOUT_MS_MAX,
     jobs::dependency,
     model::job::{JobRelations, Phase, WakeTime},
     state::FoundJobOrTombstone,
@@ -100,7 +100,7 @@ impl State {
     }
 
     /// Whether a retry that says where the job resumes moves it back. A dead letter can't save steps where it is.
-    fn is_waiting_dead_letter(&self, id: &JobId) -> bool {
+    pub(crate) fn is_waiting_dead_letter(&self, id: &JobId) -> bool {
         let Some(FoundJobOrTombstone::Job(job)) = self.find(id) else { return false };
         self.version >= Version::EIGHTH
             && job.dead_letter_of().is_some()
@@ -140,6 +140,7 @@ impl State {
     pub(crate) fn retry_jobs(
         &mut self,
         retry: &RetryJobs,
+        reach: Option<&QueueRestriction>,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         self.existing(&retry.queue)?;
@@ -149,7 +150,7 @@ impl State {
         if !(1..=RETRY_MAX).contains(&retry.limit) {
             return Err(invalid("limit", format!("must be 1 to {RETRY_MAX}")));
         }
-        Ok(self.put_back_all(&self.chosen(retry), changes))
+        Ok(self.put_back_all(&self.chosen(retry, reach), changes))
     }
 
     fn put_back_all(&mut self, numbers: &[JobNumber], changes: &mut Vec<Change>) -> CommandReply {

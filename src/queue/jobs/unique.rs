@@ -7,8 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    AddedJob, CallEffect, Change, ClockMs, Job, JobChange, JobId, JobNumber, KEY_BYTES_MAX, NewJob,
-    QueueName, Rejection, State, Version, WorkType, model::chain, read::weight::EstimateFootprint,
+    AddedJob, COST_TAG, CallEffect, Change, ClockMs, Job, JobChange, JobId, JobNumber,
+    KEY_BYTES_MAX, NewJob, QueueName, Rejection, State, Version, WorkType, model::chain,
+    read::weight::EstimateFootprint,
 };
 
 /// The tag that holds a job's key.
@@ -26,7 +27,7 @@ pub enum OnDuplicate {
     Skip,
     /// Adds nothing, unless all jobs with the key have started.
     Follow,
-    /// Like `Follow`, but the job that hasn't started gets this payload, and this delay from now. Older jobs with the key
+    /// Like `Follow`, but the job that hasn't started gets this payload and cost, and this delay from now. Older jobs with the key
     /// get no further attempt.
     Replace,
 }
@@ -218,11 +219,14 @@ impl State {
     ) -> AddedJob {
         let has_marks = self.version >= Version::SEVENTH;
         if mode == OnDuplicate::Replace {
-            let change = JobChange {
+            let mut change = JobChange {
                 delay: Some(new.delay),
                 payload: Some(new.payload.clone()),
                 ..JobChange::default()
             };
+            if self.version >= Version::TENTH {
+                change.tags.insert(COST_TAG.to_owned(), new.tags.get(COST_TAG).cloned());
+            }
             let edit = self.edit_of(into, &change, None).expect("a delay is always a change");
             self.apply_change(
                 into,

@@ -116,6 +116,8 @@ pub enum Command {
     Proceed(Box<Proceed>),
     /// Like [`Command::Operate`], if the record that the action changes is as expected. A repeat needn't meet the precondition.
     OperateIf(Box<Operation>, crate::Precondition),
+    /// The worker pauses the queue of its job, before it fails or releases the job.
+    PauseQueue(PauseShare),
 }
 
 /// How much a shortage of memory removes from the state.
@@ -454,12 +456,12 @@ impl ReleaseWithDetails {
     }
 }
 
-/// A pause that a worker gives the share of its job. A job without a share pauses nothing.
+/// A pause that a worker gives the share of its job, or its queue. A job without a share pauses no share.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PauseShare {
     /// The job and its token.
     pub holding: LeaseRef,
-    /// How long no job of the share starts, ms: 1 to [`crate::SHARE_PAUSE_MS_MAX`].
+    /// How long no job of the share or queue starts, ms: 1 to [`crate::PAUSE_MS_MAX`].
     pub ms: u64,
 }
 
@@ -542,7 +544,7 @@ pub enum Action {
     PauseQueue {
         /// The queue.
         queue: QueueName,
-        /// `true` pauses the queue, `false` resumes it.
+        /// `true` pauses the queue, `false` resumes it, also after a timed pause.
         is_paused: bool,
     },
     /// Cancels all unfinished jobs of an existing queue.
@@ -556,9 +558,9 @@ pub enum Action {
         /// `true` stops new jobs for the worker, `false` allows them again.
         is_draining: bool,
     },
-    /// Deletes one dead letter.
+    /// Erases one finished job. Before log version 10, it only removes a failed job from the state.
     DiscardJob(JobId),
-    /// Deletes dead letters of a queue, in add order.
+    /// Discards failed jobs of a queue, in add order.
     DiscardJobs(DiscardJobs),
     /// Sets how many dead letters are kept after their retention.
     BoundDeadLetters(SetDeadLetterLimits),
@@ -619,7 +621,7 @@ pub enum Action {
         queue: QueueName,
         /// The share.
         share: ShareName,
-        /// How long no job of the share starts, ms, up to [`crate::SHARE_PAUSE_BY_OPERATOR_MS_MAX`]. 0 ends the share's pause
+        /// How long no job of the share starts, ms, up to [`crate::PAUSE_BY_OPERATOR_MS_MAX`]. 0 ends the share's pause
         /// and its period.
         ms: u64,
     },
@@ -655,6 +657,17 @@ pub enum Action {
         /// What to do about dependencies that haven't completed.
         dependencies: Dependencies,
     },
+    /// Like [`Action::ConfigureQueue`], with the period of the rate that it sets, ms. All other actions set a rate per second.
+    ConfigureQueueWithPeriod(Box<ConfigureQueue>, u64),
+    /// Pauses an existing queue for a time.
+    PauseQueueFor {
+        /// The queue.
+        queue: QueueName,
+        /// How long no job of the queue starts, ms: 1 to [`crate::PAUSE_BY_OPERATOR_MS_MAX`].
+        ms: u64,
+    },
+    /// Erases jobs that have left the state.
+    EraseArchived(Box<crate::EraseArchived>),
 }
 
 /// Changes to all settings of a queue.
@@ -748,7 +761,7 @@ pub enum BulkAction {
     Retry,
     /// Cancels unfinished jobs.
     Cancel,
-    /// Deletes dead letters.
+    /// Discards finished jobs, like [`Action::DiscardJob`].
     Discard,
     /// Changes jobs that no worker holds.
     Change(JobChange),

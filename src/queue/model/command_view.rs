@@ -79,7 +79,7 @@ impl Command {
 
     /// The operation, with or without a precondition.
     pub fn operation(&self) -> Option<&Operation> {
-        match self {
+        match self.inner() {
             Self::Operate(operation) => Some(operation),
             Self::OperateIf(operation, _) => Some(operation),
             _ => None,
@@ -104,7 +104,7 @@ impl Command {
         let beats = if let Self::Heartbeat(it) = self.inner() { &it.items[..] } else { &[] };
         let one = match self.inner() {
             Self::Start(holding) | Self::MarkAttempt(holding, _) => Some(holding),
-            Self::PauseShare(it) => Some(&it.holding),
+            Self::PauseShare(it) | Self::PauseQueue(it) => Some(&it.holding),
             Self::SetLease(it) => Some(&it.holding),
             Self::Save(it) => Some(&it.holding),
             Self::Wait(it) => Some(&it.holding),

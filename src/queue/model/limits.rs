@@ -35,8 +35,8 @@ pub const LIMIT_MAX: u64 = (1 << 53) - 1;
 pub const RETENTION_MS_MIN: u64 = 300_000;
 /// The longest retention, ms (90 days).
 pub const RETENTION_MS_MAX: u64 = 90 * 86_400_000;
-/// The highest rate of a queue, grants per second.
-pub const RATE_MAX: u32 = 1_000_000;
+/// The highest rate of a queue or a share, and the highest cost of a job.
+pub const RATE_MAX: u32 = 1_000_000_000;
 /// The precision of the time when a worker was last seen, ms: not every heartbeat is recorded.
 pub const SEEN_GRAIN_MS: u64 = 10_000;
 /// The maximum number of jobs that one claim gets.

@@ -168,7 +168,7 @@ pub enum CommandReply {
     AccessChanged(CallEffect),
     /// The reply to [`crate::Action::Audit`] and [`crate::Action::NoteTokenUse`].
     Audited(CallEffect),
-    /// The reply to [`crate::Command::PauseShare`].
+    /// The reply to [`crate::Command::PauseShare`] and [`crate::Command::PauseQueue`].
     SharePaused,
     /// The reply to [`crate::Command::AddTo`].
     AddedTo {

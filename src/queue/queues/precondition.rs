@@ -47,7 +47,9 @@ impl Action {
             Self::SetQueue(set) | Self::PlaceQueue { set, .. } => {
                 RecordName::Queue(set.queue.clone())
             }
-            Self::ConfigureQueue(configure) => RecordName::Queue(configure.set.queue.clone()),
+            Self::ConfigureQueue(configure) | Self::ConfigureQueueWithPeriod(configure, _) => {
+                RecordName::Queue(configure.set.queue.clone())
+            }
             Self::SetSchedule(set) => RecordName::Schedule(set.schedule.clone()),
             Self::DeleteSchedule(schedule) => RecordName::Schedule(schedule.clone()),
             _ => return None,
@@ -114,7 +116,8 @@ fn hash_of_job(job: &Job) -> u64 {
 /// A pause has its own calls, and no change of the settings undoes it.
 fn hash_of_queue(queue: &QueueRecord) -> u64 {
     let settings = QueueSettings { is_paused: false, ..queue.settings.clone() };
-    chain::hash_of(&(settings, queue.placement, queue.share_limits, &queue.retry_policy))
+    let period_ms = queue.throttle.period_ms;
+    chain::hash_of(&(settings, period_ms, queue.placement, queue.share_limits, &queue.retry_policy))
 }
 
 fn hash_of_schedule(schedule: &Schedule) -> u64 {

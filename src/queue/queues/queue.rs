@@ -5,9 +5,10 @@ use std::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    CallEffect, Change, ClockMs, CommandReply, ConfigureQueue, LEASE_MS_MAX, LEASE_MS_MIN,
-    LIMIT_MAX, MAX_ATTEMPTS_MAX, Notes, Patch, Placement, QueueName, QueuePrecondition, RATE_MAX,
-    Rejection, RetryPolicy, SetQueue, ShareLimits, State, Token, Version, queues::purge::Purge,
+    CallEffect, Change, CommandReply, ConfigureQueue, LEASE_MS_MAX, LEASE_MS_MIN, LIMIT_MAX,
+    MAX_ATTEMPTS_MAX, Notes, Patch, Placement, QueueName, QueuePrecondition, RATE_PERIOD_MS_MAX,
+    RATE_PERIOD_MS_MIN, Rejection, RetryPolicy, SetQueue, ShareLimits, State, Throttle, Version,
+    queues::{purge::Purge, throttle::RateWindow},
     read::weight::EstimateFootprint,
 };
 
@@ -20,8 +21,11 @@ pub struct QueueRecord {
     pub(crate) settings: QueueSettings,
     /// The purges that still have jobs to clear, oldest first.
     pub(crate) purges: Vec<Purge>,
-    /// The current second of the rate limit. `None` before the first grant.
+    /// The current second of the rate limit, before log version 10. `None` before the first grant.
     pub(crate) window: Option<RateWindow>,
+    /// A snapshot stores it in a separate record.
+    #[serde(skip)]
+    pub(crate) throttle: Throttle,
     /// Which workers get the queue's jobs. A snapshot stores it in a separate record.
     #[serde(skip)]
     pub(crate) placement: Placement,
@@ -53,21 +57,9 @@ pub struct QueueSettings {
     pub max_attempts: Option<u32>,
     /// The maximum number of leased jobs (the queue's concurrency). Claims beyond it get no jobs.
     pub max_leased: Option<u64>,
-    /// The maximum number of grants per second. The second begins with a grant. Claims beyond the limit get no jobs.
+    /// The most that the jobs which start within a second may cost, or within [`crate::QueueView::rate_period_ms`].
     pub rate_per_second: Option<u32>,
 }
-
-/// One second of a queue's rate limit. It begins with a grant.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct RateWindow {
-    pub(crate) ends_at: ClockMs,
-    pub(crate) granted: u32,
-    /// The token of the first grant; `None` before version 7. A snapshot stores it in a separate record.
-    #[serde(skip)]
-    pub(crate) first_token: Option<Token>,
-}
-
-const WINDOW_MS: u64 = 1_000;
 
 /// The most jobs of one page of children, or of one list of follow-up jobs.
 const EXTRA_JOBS: u64 = 1000;
@@ -95,6 +87,7 @@ impl QueueRecord {
             settings: QueueSettings::default(),
             purges: Vec::new(),
             window: None,
+            throttle: Throttle::default(),
             placement: Placement::default(),
             share_limits: ShareLimits::default(),
             retry_policy: RetryPolicy::default(),
@@ -103,40 +96,16 @@ impl QueueRecord {
         }
     }
 
-    /// The time until which the rate limit allows no more grants. A full window stays full until an entry applies its end.
-    pub(crate) fn full_until(&self) -> Option<ClockMs> {
-        let (window, rate) = self.window.zip(self.settings.rate_per_second)?;
-        (window.granted >= rate).then_some(window.ends_at)
+    /// Whether the queue is paused, for a time or until it is resumed.
+    pub(crate) fn is_paused(&self) -> bool {
+        self.settings.is_paused || self.throttle.paused_until.is_some()
     }
 
     /// Whether workers can claim the queue's jobs while it has this many leased jobs.
     pub(crate) fn is_open(&self, leased: u64) -> bool {
-        !self.settings.is_paused
+        !self.is_paused()
             && self.settings.max_leased.is_none_or(|max_leased| leased < max_leased)
             && self.full_until().is_none()
-    }
-
-    /// Counts a grant for the rate limit.
-    pub(crate) fn count_grant(&mut self, clock: ClockMs, token: Option<Token>) {
-        if self.settings.rate_per_second.is_none() {
-            return;
-        }
-        self.window = Some(match self.window {
-            Some(window) if clock < window.ends_at => {
-                RateWindow { granted: window.granted.saturating_add(1), ..window }
-            }
-            _ => RateWindow { ends_at: clock.after(WINDOW_MS), granted: 1, first_token: token },
-        });
-    }
-
-    /// Takes a grant out of the current second, if it was counted there.
-    pub(crate) fn refund_grant(&mut self, token: Token) {
-        if let Some(window) =
-            self.window.filter(|it| it.first_token.is_some_and(|first| first <= token))
-        {
-            self.window =
-                (window.granted > 1).then(|| RateWindow { granted: window.granted - 1, ..window });
-        }
     }
 
     fn change(&mut self, set: &SetQueue, version: Version) {
@@ -225,6 +194,7 @@ impl State {
     pub(crate) fn set_queue(
         &mut self,
         configure: &ConfigureQueue,
+        rate_period_ms: Option<u64>,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         let ConfigureQueue { set, placement, shares, retries, notes, only_if } = configure;
@@ -236,9 +206,11 @@ impl State {
             (Some(QueuePrecondition::Exists), Err(missing)) => return Err(missing),
             _ => {}
         }
-        check_ranges(set)?;
+        check_ranges(set, self.version)?;
+        let period = rate_period_ms.map_or(Patch::Keep, Patch::Set);
+        check_range("rate_period_ms", period, RATE_PERIOD_MS_MIN..=RATE_PERIOD_MS_MAX)?;
         placement.check()?;
-        shares.check()?;
+        shares.check(self.version)?;
         let retry_policy = self.policy_after(set, retries)?;
         let notes =
             self.queues.get(queue).map_or(&Notes::default(), |it| &it.notes).after(notes)?;
@@ -247,9 +219,16 @@ impl State {
             has_made_target = self.make_private_queue(target);
         }
         let is_new = self.make_queue(queue);
-        let (before, version) = (self.existing(queue)?.clone(), self.version);
+        let (version, now) = (self.version, self.clock);
+        let mut before = self.existing(queue)?.clone();
+        before.expire_throttle(now);
         let has_opened = self.resize_queue(queue, |record| {
+            record.expire_throttle(now);
             record.change(set, version);
+            if set.rate_per_second != Patch::Keep {
+                record.set_period(rate_period_ms);
+                record.expire_throttle(now);
+            }
             placement.apply(&mut record.placement);
             shares.apply(&mut record.share_limits);
             (record.retry_policy, record.notes) = (retry_policy, notes);
@@ -288,11 +267,17 @@ impl State {
         is_paused: bool,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        if self.existing(queue)?.settings.is_paused != is_paused {
-            let has_opened = self.edit_queue(queue, |record| record.settings.is_paused = is_paused);
-            self.rev.0 += 1;
-            changes.extend(has_opened.then(|| Change::Opened { queue: queue.clone() }));
-        }
+        let record = self.existing(queue)?;
+        let is_change = if is_paused { !record.settings.is_paused } else { record.is_paused() };
+        self.rev.0 += u64::from(is_change);
+
+        let has_opened = self.resize_queue(queue, |record| {
+            record.settings.is_paused = is_paused;
+            if !is_paused {
+                record.lift_throttle();
+            }
+        });
+        changes.extend(has_opened.then(|| Change::Opened { queue: queue.clone() }));
         Ok(CommandReply::QueueSet { once: CallEffect::First, is_new: false })
     }
 
@@ -356,7 +341,11 @@ impl State {
     }
 
     /// Like [`State::edit_queue`], for an edit that may change the record's size.
-    fn resize_queue(&mut self, queue: &QueueName, edit: impl FnOnce(&mut QueueRecord)) -> bool {
+    pub(super) fn resize_queue(
+        &mut self,
+        queue: &QueueName,
+        edit: impl FnOnce(&mut QueueRecord),
+    ) -> bool {
         self.indexes.size -= self.queues[queue].weigh();
         let has_opened = self.edit_queue(queue, edit);
         self.indexes.size += self.queues[queue].weigh();
@@ -414,13 +403,13 @@ fn full(reason: String) -> Rejection {
     Rejection::Full { reason: reason.into(), retry_after_ms: FULL_RETRY_MS }
 }
 
-fn check_ranges(set: &SetQueue) -> Result<(), Rejection> {
+fn check_ranges(set: &SetQueue, version: Version) -> Result<(), Rejection> {
     check_range("max_jobs", set.max_jobs, 1..=LIMIT_MAX)?;
     check_range("max_bytes", set.max_bytes, 1..=LIMIT_MAX)?;
     check_range("default_lease_ms", set.default_lease_ms, LEASE_MS_MIN..=LEASE_MS_MAX)?;
     check_range("max_attempts", set.max_attempts, 1..=MAX_ATTEMPTS_MAX)?;
     check_range("max_leased", set.max_leased, 1..=LIMIT_MAX)?;
-    check_range("rate_per_second", set.rate_per_second, 1..=RATE_MAX)
+    check_range("rate_per_second", set.rate_per_second, 1..=version.rate_max())
 }
 
 pub(crate) fn check_range<T: Into<u64>>(

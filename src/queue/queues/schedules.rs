@@ -22,7 +22,7 @@ pub const SCHEDULES_MAX: usize = 10_000;
 /// The tag that names the schedule of a job.
 pub(crate) const TAG: &str = "schedule";
 
-const OTHER_QUEUE: &str = "differs from that of the existing schedule with this name. Choose another name, or delete that schedule first";
+pub(crate) const OTHER_QUEUE: &str = "differs from that of the existing schedule with this name. Choose another name, or delete that schedule first";
 
 /// The times of a schedule.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -199,6 +199,7 @@ impl State {
             return Err(Rejection::Invalid { index: 0, field: "depends_on".into(), reason });
         }
         check_fields(0, &set.job, Some(&set.conditions))?;
+        self.check_cost(0, &set.job, Some(&set.conditions))?;
 
         // Otherwise two applications could silently take a schedule from each other.
         let is_moved = before.is_some_and(|before| before.job.queue != set.job.queue);

@@ -17,7 +17,8 @@ use serde::{Deserialize, Serialize};
 pub use self::{limit_changes::ShareLimitChange, periods::PeriodUsage};
 use crate::{
     CallEffect, Change, ClockMs, CommandReply, Job, LIMIT_MAX, Patch, PauseShare, QueueName,
-    RATE_MAX, Rejection, ShareName, State, Version, WaitReason,
+    RATE_PERIOD_MS_MAX, RATE_PERIOD_MS_MIN, RateUsage, Rejection, ShareName, State, Version,
+    WaitReason,
     jobs::{
         dispatch::KINDS_REPORTED_MAX,
         idempotency::{LeaseHolderCall, NewOrRepeatedCall},
@@ -27,16 +28,10 @@ use crate::{
     read::weight::EstimateFootprint,
 };
 
-/// The default period of a share's rate limit, ms.
-pub const SHARE_PERIOD_MS_DEFAULT: u64 = 1_000;
-/// The shortest period of a share's rate limit, ms.
-pub const SHARE_PERIOD_MS_MIN: u64 = 100;
-/// The longest period of a share's rate limit, ms (24 h).
-pub const SHARE_PERIOD_MS_MAX: u64 = 86_400_000;
-/// The longest pause that a worker may give a share, ms (24 h).
-pub const SHARE_PAUSE_MS_MAX: u64 = 86_400_000;
-/// The longest pause that an operator may give a share, ms (100 years).
-pub const SHARE_PAUSE_BY_OPERATOR_MS_MAX: u64 = 36_525 * 86_400_000;
+/// The longest pause that a worker may give a share or a queue, ms (24 h).
+pub const PAUSE_MS_MAX: u64 = 86_400_000;
+/// The longest pause that an operator may give a share or a queue, ms (100 years).
+pub const PAUSE_BY_OPERATOR_MS_MAX: u64 = 36_525 * 86_400_000;
 
 /// A share with its queue.
 pub(crate) type Share = (QueueName, ShareName);
@@ -46,9 +41,9 @@ pub(crate) type Share = (QueueName, ShareName);
 pub struct ShareLimits {
     /// The maximum number of leased jobs of a share.
     pub max_leased: Option<u64>,
-    /// The maximum number of grants to a share in a period. The period begins with a grant.
+    /// The most that the jobs of a share which start within a period may cost.
     pub rate: Option<u32>,
-    /// The length of that period, ms; `None`: [`SHARE_PERIOD_MS_DEFAULT`].
+    /// The length of that period, ms; `None`: [`crate::RATE_PERIOD_MS_DEFAULT`].
     pub period_ms: Option<u64>,
 }
 
@@ -57,21 +52,24 @@ pub struct ShareLimits {
 pub struct SetShareLimits {
     /// See [`ShareLimits::max_leased`]: 1 to [`LIMIT_MAX`]. Running jobs go on if it is lowered.
     pub max_leased: Patch<u64>,
-    /// See [`ShareLimits::rate`]: 1 to [`RATE_MAX`]. It applies to current periods, too.
+    /// See [`ShareLimits::rate`]: 1 to [`crate::RATE_MAX`]. It applies to current periods, too.
     pub rate: Patch<u32>,
-    /// See [`ShareLimits::period_ms`]: [`SHARE_PERIOD_MS_MIN`] to [`SHARE_PERIOD_MS_MAX`].
+    /// See [`ShareLimits::period_ms`]: [`RATE_PERIOD_MS_MIN`] to [`RATE_PERIOD_MS_MAX`].
     pub period_ms: Patch<u64>,
 }
 
 /// The period and the pause of a share. The state keeps them until both are over, also if the share has no jobs.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShareTimes {
-    /// The end of the period, and the grants that are *left* in it. They decide whether the share is open.
+    /// The end of the period, and what is *left* of the rate in it. They decide whether the share is open.
     period: Option<(ClockMs, u32)>,
     paused_until: Option<ClockMs>,
     /// Since version 7, `period` is computed from this and the queue's limits. A snapshot stores it beside the times.
     #[serde(skip)]
     pub(crate) usage: Option<PeriodUsage>,
+    /// Takes the place of `usage` since version 10.
+    #[serde(skip)]
+    pub(crate) rate_usage: RateUsage,
 }
 
 /// A share of which no job can start now.
@@ -99,10 +97,10 @@ pub(crate) struct ShareLoads {
 }
 
 impl SetShareLimits {
-    pub(crate) fn check(&self) -> Result<(), Rejection> {
+    pub(crate) fn check(&self, version: Version) -> Result<(), Rejection> {
         check_range("share_max_leased", self.max_leased, 1..=LIMIT_MAX)?;
-        check_range("share_rate", self.rate, 1..=RATE_MAX)?;
-        let periods = SHARE_PERIOD_MS_MIN..=SHARE_PERIOD_MS_MAX;
+        check_range("share_rate", self.rate, 1..=version.rate_max())?;
+        let periods = RATE_PERIOD_MS_MIN..=RATE_PERIOD_MS_MAX;
         check_range("share_rate_period_ms", self.period_ms, periods)
     }
 
@@ -204,7 +202,7 @@ impl State {
         &mut self,
         pause: &PauseShare,
     ) -> Result<CommandReply, Rejection> {
-        check_range("pause_share_ms", Patch::Set(pause.ms), 1..=SHARE_PAUSE_MS_MAX)?;
+        check_range("pause_share_ms", Patch::Set(pause.ms), 1..=PAUSE_MS_MAX)?;
         if let NewOrRepeatedCall::Due(number) =
             self.judge(&pause.holding, LeaseHolderCall::Other)?
         {
@@ -225,7 +223,7 @@ impl State {
         ms: u64,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        check_range("for_ms", Patch::Set(ms), 0..=SHARE_PAUSE_BY_OPERATOR_MS_MAX)?;
+        check_range("for_ms", Patch::Set(ms), 0..=PAUSE_BY_OPERATOR_MS_MAX)?;
         self.existing(&share.0)?;
         if ms > 0 {
             self.pause_for(share, ms);
@@ -275,7 +273,6 @@ impl State {
     /// no attempts.
     pub(crate) fn backlog_interval_ms(&self, job: &Job) -> Option<u64> {
         let queue = &job.attributes.queue;
-        let ShareLimits { rate, period_ms, .. } = self.share_limits_of(queue);
         let (ready, has_failed) = (&self.indexes.ready, job.attempts_used > 1);
         let in_share = ready.has_job_like(job, KINDS_REPORTED_MAX)
             || has_failed
@@ -286,19 +283,21 @@ impl State {
         let in_queue = in_share
             || has_failed && ready.head_of(queue).is_some()
             || behind.any(|it| ready.has_open_share(self.job_numbered(it.number())));
-        let limits = [
-            (self.queues.get(queue)?.settings.rate_per_second, 1_000, in_queue),
-            (job.share().and(rate), period_ms.unwrap_or(SHARE_PERIOD_MS_DEFAULT), in_share),
+        let rates = [
+            self.queues.get(queue)?.rate().filter(|_| in_queue),
+            job.share_in_queue().and_then(|share| self.rate_of(&share)).filter(|_| in_share),
         ];
-        let intervals = limits.into_iter().filter_map(|(rate, ms, has_ready)| {
-            ms.checked_div(u64::from(rate?)).filter(|_| has_ready)
+        let cost = self.cost_of(job);
+        let intervals = rates.into_iter().flatten().filter_map(|rate| {
+            let counted = u64::from(cost.min(rate.amount));
+            (rate.period_ms * counted).checked_div(rate.amount.into())
         });
         intervals.max()
     }
 
     /// Whether the job's queue or share is paused.
     pub(crate) fn is_paused(&self, job: &Job) -> bool {
-        self.queues[&job.attributes.queue].settings.is_paused
+        self.queues[&job.attributes.queue].is_paused()
             || job
                 .share_in_queue()
                 .is_some_and(|share| self.times_of(&share).paused_until.is_some())
@@ -340,12 +339,9 @@ impl State {
         let Some((_, share)) = first.filter(|first| first.0 <= clock).cloned() else {
             return false;
         };
-        let ShareTimes { period, paused_until, usage } = self.current_times(&share);
-        let left = ShareTimes {
-            period: period.filter(|period| clock < period.0),
-            paused_until: paused_until.filter(|until| clock < *until),
-            usage,
-        };
+        let mut left = self.current_times(&share);
+        left.period.take_if(|period| period.0 <= clock);
+        left.paused_until.take_if(|until| *until <= clock);
         changes.extend(self.set_share_times(&share, left));
         true
     }
@@ -370,7 +366,11 @@ impl State {
         let obstacles = [
             times.paused_until.map(|until| WaitReason::SharePaused { share: share(), until }),
             limit.map(|limit| WaitReason::ShareLeases { share: share(), limit }),
-            times.full_until().map(|until| WaitReason::ShareRate { share: share(), until }),
+            times.full_until().map(|until| WaitReason::ShareRate {
+                share: share(),
+                needed: self.rate_of(&key).map_or(1, |rate| times.rate_usage.needed(rate)),
+                until,
+            }),
         ];
         obstacles.into_iter().flatten().collect()
     }
@@ -381,17 +381,22 @@ impl State {
         share: &Share,
         times: ShareTimes,
     ) -> Option<ShareTimes> {
-        let before = match times.next() {
+        let next = times.next();
+        let size = (share, &times).weigh();
+        let before = match next {
             Some(_) => self.share_times.insert(share.clone(), times),
             None => self.share_times.remove(share),
         };
-        if let Some(at) = before.as_ref().and_then(ShareTimes::next) {
+
+        if let Some(before) = &before
+            && let Some(at) = before.next()
+        {
             self.indexes.share_loads.ends.remove(&(at, share.clone()));
-            self.indexes.size -= share.weigh();
+            self.indexes.size -= (share, before).weigh();
         }
-        if let Some(at) = times.next() {
+        if let Some(at) = next {
             self.indexes.share_loads.ends.insert((at, share.clone()));
-            self.indexes.size += share.weigh();
+            self.indexes.size += size;
         }
         before
     }
@@ -421,7 +426,7 @@ impl State {
     }
 
     fn times_of(&self, share: &Share) -> ShareTimes {
-        self.share_times.get(share).copied().unwrap_or_default()
+        self.share_times.get(share).cloned().unwrap_or_default()
     }
 
     fn share_limits_of(&self, queue: &QueueName) -> ShareLimits {

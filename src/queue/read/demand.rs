@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::{QueueRecord, State};
+use crate::{QueueRecord, RATE_PERIOD_MS_DEFAULT, State};
 
 /// The most turns of shares that are visited. With more, the result is an upper bound.
 const TURNS_MAX: usize = 64;
@@ -12,13 +12,26 @@ impl State {
     pub(super) fn demand(&self, record: &QueueRecord, leased: u64) -> u64 {
         let settings = &record.settings;
         let limit = settings.max_leased.unwrap_or(u64::MAX);
-        if settings.is_paused {
+        if record.is_paused() {
             return leased.min(limit);
         }
         let (common, _) = self.indexes.ready.open_jobs(&record.name);
         let (shared, waits_for_rate) = self.startable_in_shares(record);
-        let rate = settings.rate_per_second.map_or(u64::MAX, u64::from);
-        (leased + rate.min(common + shared)).max(waits_for_rate.into()).min(limit)
+        let startable = self.starts_per_period(record).min(common + shared);
+        (leased + startable).max(waits_for_rate.into()).min(limit)
+    }
+
+    /// How many jobs like the next one fit into the queue's rate; at least 1.
+    fn starts_per_period(&self, record: &QueueRecord) -> u64 {
+        let Some(rate) = record.rate() else { return u64::MAX };
+        let next = self.indexes.ready.head_of(&record.name);
+        let cost = next.map_or(1, |next| self.cost_of(self.job_numbered(next.number())));
+
+        // What is used of a longer period isn't free again within a second.
+        let is_long = rate.period_ms > RATE_PERIOD_MS_DEFAULT;
+        let amount =
+            if is_long { record.throttle.usage.left_at(rate, self.clock) } else { rate.amount };
+        u64::from(amount / cost).max(1)
     }
 
     /// The jobs with a share that could start now, and whether others wait only for the rate of their share.

@@ -123,8 +123,13 @@ fn reason_of_loss(end: AttemptEnd) -> Option<&'static str> {
 impl JobView {
     /// The id of the group that the job's error belongs to. `None` without an error or a lost attempt.
     pub fn error_group(&self) -> Option<u64> {
+        self.failure().map(group_of)
+    }
+
+    /// Like [`failure_of`].
+    pub(crate) fn failure(&self) -> Option<&str> {
         let lost = || reason_of_loss(self.attempts.last()?.end?);
-        self.error.as_deref().or_else(lost).map(group_of)
+        self.error.as_deref().or_else(lost)
     }
 }
 

@@ -6,9 +6,11 @@ use std::{
     sync::Arc,
 };
 
+use serde::{Deserialize, Serialize};
+
 use crate::{
-    AttemptEnd, JobId, JobNumber, JobState, PayloadBytes, QueueName, Rev, ShareName, State,
-    StepName, StoredPayload, WallMs, WorkType, WorkerId,
+    AttemptEnd, JobId, JobNumber, JobState, JobView, PayloadBytes, QueueName, QueueRestriction,
+    Rev, ShareName, State, StepName, StoredPayload, WallMs, WorkType, WorkerId,
     index::{bit_set::SparseBitSet, counts::StateCounts},
     model::job::Job,
     read::{
@@ -19,7 +21,7 @@ use crate::{
 };
 
 /// A filter. A job must match all fields that are set.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Filter {
     /// The order in which a search goes through the jobs.
     pub order: Order,
@@ -27,6 +29,8 @@ pub struct Filter {
     pub ids: Vec<JobId>,
     /// The queue.
     pub queue: Option<QueueName>,
+    /// The queues that the caller may see, if it has only some.
+    pub reach: Option<QueueRestriction>,
     /// The allowed states; if empty, all states.
     pub states: Vec<JobState>,
     /// The type of work.
@@ -70,7 +74,7 @@ pub struct Filter {
 }
 
 /// The order of a search, by the time at which the jobs were added.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Order {
     /// The search begins with the first job that was added.
     #[default]
@@ -187,7 +191,9 @@ impl State {
     /// The counts of the jobs that match all of the filter except its states; `None` if they require a search.
     fn known_counts(&self, filter: &Filter) -> Option<StateCounts> {
         let (queue, states) = (filter.queue.clone(), filter.states.clone());
-        if *filter != (Filter { queue, states, is_paused: filter.is_paused, ..Filter::default() }) {
+        let reach = filter.reach.clone().filter(|it| queue.as_ref().is_some_and(|own| it.has(own)));
+        let is_paused = filter.is_paused;
+        if *filter != (Filter { queue, reach, states, is_paused, ..Filter::default() }) {
             return None;
         }
         let counts = &self.indexes.counts;
@@ -196,7 +202,7 @@ impl State {
         };
         let Some(of_queue) = counts.queues.get(name) else { return Some(StateCounts::default()) };
         let Some(wants_paused) = filter.is_paused else { return Some(of_queue.by_state) };
-        let is_paused = self.queues.get(name)?.settings.is_paused;
+        let is_paused = self.queues.get(name)?.is_paused();
         if !is_paused && self.may_have_paused_share(name, SCAN_MAX) {
             return None;
         }
@@ -290,12 +296,52 @@ impl Filter {
         self.text.as_ref().is_none_or(|text| payload_contains(payload, text))
     }
 
+    fn has_queue(&self, queue: &QueueName) -> bool {
+        self.queue.as_ref().is_none_or(|wanted| wanted == queue)
+            && self.reach.as_ref().is_none_or(|reach| reach.has(queue))
+    }
+
+    /// Whether the filter can match any job that has left the state. Those are finished, and count as not paused.
+    pub fn may_match_archived(&self) -> bool {
+        (self.states.is_empty() || self.states.iter().any(|state| state.is_terminal()))
+            && self.is_paused != Some(true)
+            && self.is_retrying != Some(true)
+            && self.waiting_for.is_none()
+    }
+
+    /// Whether a job that has left the state matches.
+    pub fn matches_archived(&self, job: &JobView) -> bool {
+        let has_tag = |(name, value): &(String, String)| job.tags.get(name) == Some(value);
+        let last_worker = job.attempts.last().map(|attempt| attempt.worker.as_str());
+        let ended_at = job.finished_at.unwrap_or(job.added_at);
+        let has_error =
+            |text: &String| job.failure().is_some_and(|error| contains(error.as_bytes(), text));
+
+        self.may_match_archived()
+            && self.has_queue(&job.queue)
+            && (self.ids.is_empty() || self.ids.contains(&job.id))
+            && (self.states.is_empty() || self.states.contains(&job.state))
+            && self.work_type.as_ref().is_none_or(|work_type| *work_type == job.work_type)
+            && (self.share.is_none() || self.share == job.conditions.share)
+            && (!self.only_dead_letters || job.dead_letter_of.is_some())
+            && self.tags.iter().all(has_tag)
+            && self.worker.as_ref().is_none_or(|worker| last_worker == Some(worker.as_str()))
+            && self.added_before.is_none_or(|before| job.added_at < before)
+            && self.added_since.is_none_or(|since| job.added_at >= since)
+            && self.ended_before.is_none_or(|before| ended_at < before)
+            && self.ended_since.is_none_or(|since| ended_at >= since)
+            && self.unchanged_since.is_none_or(|since| ended_at <= since)
+            && self.error.as_ref().is_none_or(has_error)
+            && self.error_group.is_none_or(|group| job.error_group() == Some(group))
+            && job.payload.bytes.here().is_some_and(|payload| self.is_in(payload))
+    }
+
     /// Whether a job matches all of the filter except the ids and the text.
     fn matches_attributes(&self, job: &Arc<Job>, state: &State) -> bool {
         let has_tag = |tag: &(String, String)| {
             job.tags().and_then(|tags| tags.get(&tag.0)).is_some_and(|value| value == tag.1)
         };
-        self.queue.as_ref().is_none_or(|queue| *queue == job.attributes.queue)
+        self.has_queue(&job.attributes.queue)
             && (self.states.is_empty() || self.states.contains(&state.state_now(job)))
             && self.share.as_ref().is_none_or(|share| job.share() == Some(share))
             && self.is_paused.is_none_or(|is_paused| state.is_paused(job) == is_paused)

@@ -6,6 +6,7 @@ mod demand;
 pub(crate) mod errors;
 mod escapes;
 pub(crate) mod filter;
+pub(crate) mod inheritance;
 pub(crate) mod pins;
 pub(crate) mod query;
 pub(crate) mod saved;

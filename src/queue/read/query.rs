@@ -213,6 +213,10 @@ pub struct QueueView {
     pub name: QueueName,
     /// The queue's settings.
     pub settings: QueueSettings,
+    /// The period of the queue's rate, ms; `None`: one second.
+    pub rate_period_ms: Option<u64>,
+    /// The end of the queue's timed pause, on the wall clock.
+    pub paused_until: Option<WallMs>,
     /// The number of jobs in the queue.
     pub totals: QueueTotals,
     /// The total payload size of the unfinished jobs, bytes.
@@ -535,8 +539,19 @@ impl State {
     /// Returns finished jobs that are still in the state and have one of these states, the newest first; at most `limit`.
     /// Without states, all match. Searches only the last 10,000 finished jobs.
     pub fn history(&self, states: &[JobState], limit: usize) -> Vec<JobView> {
+        self.history_within(None, states, limit)
+    }
+
+    /// Like [`State::history`], for a caller that may see only some queues.
+    pub fn history_within(
+        &self,
+        reach: Option<&crate::QueueRestriction>,
+        states: &[JobState],
+        limit: usize,
+    ) -> Vec<JobView> {
         let ended = self.indexes.timers.ended().take(HISTORY_MAX);
         let jobs = ended.map(|number| self.job_numbered(number));
+        let jobs = jobs.filter(|job| reach.is_none_or(|reach| reach.has(&job.attributes.queue)));
         let fitting = jobs.filter(|job| states.is_empty() || states.contains(&job.state()));
         self.views(fitting.take(limit).map(|job| &**job))
     }
@@ -553,10 +568,21 @@ impl State {
 
     /// Returns the queues that come after `after`, in the order of their names; at most `limit`.
     pub fn queues_after(&self, after: Option<&QueueName>, limit: usize) -> Vec<QueueView> {
+        self.queues_within(None, after, limit)
+    }
+
+    /// Like [`State::queues_after`], for a caller that may have only some queues. Checks the names of the others too.
+    pub fn queues_within(
+        &self,
+        reach: Option<&crate::QueueRestriction>,
+        after: Option<&QueueName>,
+        limit: usize,
+    ) -> Vec<QueueView> {
         let first = after.map_or(Bound::Unbounded, Bound::Excluded);
         let records =
             self.queues.range::<_, QueueName>((first, Bound::Unbounded)).map(|(_, record)| record);
-        let existing = records.filter(|record| record.exists);
+        let existing =
+            records.filter(|record| record.exists && reach.is_none_or(|own| own.has(&record.name)));
         existing.take(limit).map(|record| self.queue_view(record)).collect()
     }
 
@@ -564,6 +590,9 @@ impl State {
         QueueView {
             name: record.name.clone(),
             settings: record.settings.clone(),
+            rate_period_ms: record.throttle.period_ms,
+            paused_until: (record.throttle.paused_until)
+                .map(|until| self.wall.after(until.0.saturating_sub(self.clock.0))),
             totals: self.counted(record).totals(),
             bytes: self.indexes.counts.bytes_of(&record.name),
             placement: record.placement,
@@ -584,7 +613,7 @@ impl State {
             by_state,
             demand: self.demand(record, by_state.leased()),
             oldest_pending: oldest.map(|job| job.phase.pending_since().unwrap_or(job.added_at)),
-            is_paused: record.settings.is_paused,
+            is_paused: record.is_paused(),
         }
     }
 

@@ -41,16 +41,24 @@ impl State {
 
             summary.dependents.remove(&job.number);
             if matches!(action, BulkAction::Cancel | BulkAction::Discard) {
-                self.note_dependents(job, summary);
+                self.note_dependents(job, filter, summary);
             }
         })
     }
 
-    fn note_dependents(&self, job: &Job, summary: &mut BulkSummary) {
+    /// Whether a bulk action would skip this job, because it would change a queue that the filter's caller may not see.
+    pub fn reaches_beyond(&self, filter: &Filter, job: JobNumber, action: &BulkAction) -> bool {
+        self.jobs.contains_key(job) && !self.is_within(filter.reach.as_ref(), job, action)
+    }
+
+    fn note_dependents(&self, job: &Job, filter: &Filter, summary: &mut BulkSummary) {
         let visits_left = DEPENDENTS_VISITED_MAX - summary.visited_dependents;
         for number in self.indexes.dependents.of(&job.id).take(visits_left) {
             summary.visited_dependents += 1;
-            summary.dependents.insert(number, self.job_numbered(number).id.clone());
+            let dependent = self.job_numbered(number);
+            if filter.reach.as_ref().is_none_or(|reach| reach.has(&dependent.attributes.queue)) {
+                summary.dependents.insert(number, dependent.id.clone());
+            }
         }
     }
 

@@ -18,8 +18,8 @@ use crate::{
     AddedJob, CancelledParent, CancelledRun, ChildCounts, ChildRow, Claim, CommandReply,
     ConditionState, Edit, EditedField, Family, GroupName, Job, JobId, KEY_BYTES_MAX, MergedAdd,
     MergedId, Need, Needs, Notes, OperationRecord, QueueName, QueueRecord, Recurrence,
-    RetainedResult, RetentionRecord, RetryPolicy, SavedState, Schedule, ShareName, State, StepName,
-    Stop, TokenRecord, Version, WorkerRecord, WorkflowState,
+    RetainedResult, RetentionRecord, RetryPolicy, SavedState, Schedule, ShareName, ShareTimes,
+    State, StepName, Stop, Throttle, TokenRecord, Version, WorkerRecord, WorkflowState,
     index::{group::FifoKey, indexes::Indexes, ready::ShareKey},
     jobs::shortage::SHORT_ERROR_BYTES,
     model::{
@@ -107,7 +107,12 @@ const STOP: StateFootprint = size(150, 57);
 const CHILD_SET: StateFootprint = size(198, 108);
 const CHILD_ROW: StateFootprint = size(240, 68);
 const LOST_DEPENDENCY: StateFootprint = size(80, 24);
-const QUEUE: StateFootprint = size(650, 174);
+const QUEUE: StateFootprint = size(710, 174);
+const THROTTLE: StateFootprint = size(32, 56);
+/// A list of slices may have twice the capacity that it needs.
+const RATE_SLICE: StateFootprint = size(64, 32);
+const RATE_USAGE: StateFootprint = size(96, 12);
+const ERASED_WORD: StateFootprint = size(48, 24);
 const RETRY_POLICY: StateFootprint = size(150, 48);
 const PURGE: StateFootprint = size(250, 44);
 /// A job that a purge doesn't cover.
@@ -121,7 +126,7 @@ const WORKER: StateFootprint = size(330, 51);
 const ANNOUNCED_WORKER: StateFootprint = size(330, 57);
 const OPERATION: StateFootprint = size(280, 66);
 const MERGED: StateFootprint = size(290, 60);
-const SHARE_TIMES: StateFootprint = size(310, 66);
+const SHARE_TIMES: StateFootprint = size(334, 66);
 /// With the longest names.
 const RATE_CHANGE: StateFootprint = size(100, 153 + KEY_BYTES_MAX);
 const SHARE_LIMIT_CHANGE: StateFootprint = size(132, 171 + KEY_BYTES_MAX);
@@ -249,6 +254,7 @@ impl State {
             + RESERVATION * ready.reservations.by_queue().len()
             + AUDIT_RECORD * audit_records + RATE_CHANGE * self.rate_changes.len()
             + SHARE_LIMIT_CHANGE * self.limit_changes.len()
+            + ERASED_WORD * self.erased.words.len()
             + text(audit_bytes)
     }
 }
@@ -508,8 +514,10 @@ impl EstimateFootprint for QueueRecord {
         let target = self.retry_policy.dead_letters_to.as_ref().map(QueueName::as_str);
         let notes = self.notes.0.as_deref().map(BTreeMap::weigh).unwrap_or_default();
         let policy = RETRY_POLICY + text(name) + texts(target) + notes;
+        let throttle = THROTTLE + size(0, name) + RATE_SLICE * self.throttle.usage.len();
         QUEUE
             + size(2 * name, 4 * name)
+            + throttle * usize::from(self.throttle != Throttle::default())
             + policy * usize::from(has_policy)
             + self.purges.iter().map(Purge::weigh).sum()
     }
@@ -528,10 +536,12 @@ impl EstimateFootprint for ShareKey {
     }
 }
 
-/// The times of a share.
-impl EstimateFootprint for Share {
+impl EstimateFootprint for (&Share, &ShareTimes) {
     fn weigh(&self) -> StateFootprint {
-        SHARE_TIMES + texts([self.0.as_str(), self.1.as_str()])
+        let ((queue, share), times) = self;
+        let slices = times.rate_usage.len();
+        let usage = RATE_USAGE * usize::from(slices > 0) + RATE_SLICE * slices;
+        SHARE_TIMES + texts([queue.as_str(), share.as_str()]) + usage
     }
 }
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use crate::{
-    AttemptEnd, ChildCounts, ClockMs, Job, JobId, JobNumber, JobState, Needs, QueueName, ShareName,
-    State, StepName, WallMs, WorkType, WorkerId,
+    AttemptEnd, ChildCounts, ClockMs, Job, JobId, JobNumber, JobState, Needs, QueueName, Rate,
+    ShareName, State, StepName, WallMs, WorkType, WorkerId,
     model::{
         job::{ClaimOrderKey, Phase},
         saved::WaitRecord,
@@ -120,16 +120,23 @@ pub enum WaitReason {
     },
     /// The queue is paused.
     Paused,
+    /// The queue is paused for a time.
+    PausedUntil {
+        /// When the pause ends, on the cluster clock.
+        until: ClockMs,
+    },
     /// The queue has reached its limit of leased jobs.
     Leases {
         /// The number of leased jobs.
         leased: u64,
     },
-    /// The queue has reached its rate limit for this second.
+    /// The queue has used up its rate.
     Rate {
-        /// The limit, in grants per second.
-        per_second: u32,
-        /// When the next second begins, on the cluster clock.
+        /// The queue's rate.
+        rate: Rate,
+        /// The cost that must fit before the next job starts.
+        needed: u32,
+        /// When it fits, on the cluster clock.
         until: ClockMs,
     },
     /// Another job of the queue is next.
@@ -149,11 +156,13 @@ pub enum WaitReason {
         /// The limit.
         limit: u64,
     },
-    /// The job's share has reached its rate limit for this period.
+    /// The job's share has used up its rate.
     ShareRate {
         /// The share.
         share: ShareName,
-        /// When the period ends, on the cluster clock.
+        /// The cost that must fit before the share's next job starts.
+        needed: u32,
+        /// When it fits, on the cluster clock.
         until: ClockMs,
     },
     /// The job's share is paused.
@@ -301,10 +310,14 @@ impl State {
         let settings = &record.settings;
         let paused = settings.is_paused.then_some(WaitReason::Paused);
         let is_full = settings.max_leased.is_some_and(|most| leased >= most);
-        let rate = record.full_until().zip(settings.rate_per_second);
-        let rate = rate.map(|(until, per_second)| WaitReason::Rate { per_second, until });
+        let timed = record.throttle.paused_until.map(|until| WaitReason::PausedUntil { until });
+        let rate = record.full_until().zip(record.rate()).map(|(until, rate)| WaitReason::Rate {
+            rate,
+            needed: record.throttle.usage.needed(rate),
+            until,
+        });
         let full = is_full.then_some(WaitReason::Leases { leased });
-        [paused, full, rate].into_iter().flatten().collect()
+        [paused, timed, full, rate].into_iter().flatten().collect()
     }
 
     /// The reason why a ready job waits, if any.

@@ -11,7 +11,7 @@ fn a_list_says_what_it_wants_to_see() {
     assert_eq!(some.states, [JobState::Pending, JobState::Running, JobState::Failed]);
     let pair = |key: &str, value: &str| (key.to_owned(), value.to_owned());
     assert_eq!(some.tags, [pair("a", "b:c"), pair("d", ",,")]);
-    assert_eq!((some.limit, some.after), (7, Some(Cursor(JobNumber(31)))));
+    assert_eq!((some.limit, some.after), (7, Some(Cursor::Job(JobNumber(31)))));
     assert_eq!(some.freshness, Freshness::Stale);
 }
 
@@ -35,7 +35,7 @@ fn each_bad_parameter_is_named() {
 #[test]
 fn a_place_has_one_text() {
     for number in [0, 31, u64::MAX] {
-        let cursor = Cursor(JobNumber(number));
+        let cursor = Cursor::Job(JobNumber(number));
         assert_eq!(Cursor::parse(&cursor.to_string()), Some(cursor));
     }
     for text in ["", "c1-", "c1-01", "c1-1F", "c1-+1", "c2-1", "1f", "c1-10000000000000000"] {

@@ -109,6 +109,15 @@ fn shorten(view: &mut JobView, form: ListForm) {
     view.attempts.drain(..view.attempts.len().saturating_sub(1));
 }
 
+/// Converts an archived job for a list of this form.
+pub(crate) fn listed_archived(mut view: JobView, form: ListForm) -> Job {
+    if !form.brief {
+        return archived(view);
+    }
+    shorten(&mut view, form);
+    Job { archived: true, ..brief((JobOrTombstone::Job(Box::new(view)), WallMs::default())) }
+}
+
 /// Converts a job of a brief list for the wire.
 pub(crate) fn brief(mut seen: JobAtTime) -> Job {
     let null = bytes::Bytes::from_static(b"null").into();
@@ -195,6 +204,8 @@ pub(crate) fn no_queue(name: QueueName) -> Queue {
         QueueView {
             name,
             settings,
+            rate_period_ms: None,
+            paused_until: None,
             totals,
             bytes: 0,
             placement,
@@ -210,11 +221,12 @@ pub(crate) fn no_queue(name: QueueName) -> Queue {
 /// At most `limit` queues after `after`, and the name to continue after.
 pub(crate) fn queues(
     state: &State,
+    reach: Option<&queue::QueueRestriction>,
     after: Option<&QueueName>,
     limit: usize,
     ages: &JobAndWorkerAges,
 ) -> (Vec<Queue>, Option<QueueName>) {
-    let queues = state.queues_after(after, limit + 1).into_iter();
+    let queues = state.queues_within(reach, after, limit + 1).into_iter();
     let now = ages.now(state.wall());
     let shown = queues.map(|queue| queue_waiting(queue, now));
     page(shown.collect(), limit, |queue| &queue.queue)
@@ -231,12 +243,15 @@ fn queue_shown(view: QueueView, oldest_pending_ms: Option<u64>) -> Queue {
     Queue {
         queue: view.name,
         paused: settings.is_paused,
+        paused_until_ms: view.paused_until.map(|until| until.0),
         max_jobs: settings.max_jobs,
         max_bytes: settings.max_bytes,
         default_lease_ms: settings.default_lease_ms,
         max_attempts: settings.max_attempts,
         max_leased: settings.max_leased,
-        rate_per_second: settings.rate_per_second,
+        rate: settings.rate_per_second,
+        rate_period_ms: view.rate_period_ms,
+        rate_per_second: settings.rate_per_second.filter(|_| view.rate_period_ms.is_none()),
         private: view.placement.is_private,
         reserve_after_ms: view.placement.reserve_after_ms,
         share_max_leased: view.share_limits.max_leased,

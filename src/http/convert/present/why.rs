@@ -193,10 +193,19 @@ fn explain(
             );
             reason(WhyCode::MaxLeased, text)
         }
-        WaitReason::Rate { per_second, until } => {
+        WaitReason::PausedUntil { until } => {
             let left = for_people(until.0.saturating_sub(now.clock.0));
+            let resume = RemedyCommand::on("resume", queue);
+            let text =
+                format!("queue {queue} is paused for another {left}; resume it with {resume}");
+            reason(WhyCode::Paused, text)
+        }
+        WaitReason::Rate { rate, needed, until } => {
+            let period = for_people(rate.period_ms);
+            let wait = wait_for_rate(*needed, *until, now);
             let text = format!(
-                "queue {queue} has started as many jobs in this second as its limit `rate_per_second` allows: {per_second}; more can start in {left}"
+                "queue {queue} has used up its `rate` of {} per {period}; {wait}",
+                rate.amount
             );
             reason(WhyCode::Rate, text)
         }
@@ -206,10 +215,10 @@ fn explain(
             );
             other("share_max_leased", text)
         }
-        WaitReason::ShareRate { share, until } => {
-            let left = for_people(until.0.saturating_sub(now.clock.0));
+        WaitReason::ShareRate { share, needed, until } => {
+            let wait = wait_for_rate(*needed, *until, now);
             let text = format!(
-                "share {share} has started as many jobs as the limit `share_rate` allows; more can start in {left}, or after {}",
+                "share {share} has used up its `share_rate`; {wait}, or after {}",
                 RemedyCommand::on("resume", queue).option("--share", share)
             );
             other("share_rate", text)
@@ -231,6 +240,14 @@ fn explain(
             reason(WhyCode::Reserved, text)
         }
     }
+}
+
+fn wait_for_rate(needed: u32, until: ClockMs, now: ClockReadings) -> String {
+    let left = for_people(until.0.saturating_sub(now.clock.0));
+    if needed == 1 {
+        return format!("more can start in {left}");
+    }
+    format!("its next job costs {needed}, which fits in {left}")
 }
 
 fn dependencies(

@@ -352,6 +352,7 @@ fn requests_keep_the_bytes_of_their_format() {
         .chain(log_requests().map(|it| ("job_logs", Request::JobLogs(it))))
         .chain([("dns", Request::Dns), ("fitness", Request::Fitness)])
         .chain([("hearing_and_load", Request::HearingAndLoad { workers: vec![] })])
+        .chain([("search_archive", Request::SearchArchive(Box::new(archive_search())))])
         .collect();
     let encoded: Vec<_> =
         requests.iter().map(|(name, it)| ((*name).to_owned(), it.encode())).collect();
@@ -529,6 +530,7 @@ fn responses_keep_the_bytes_of_their_format() {
             Response::BusyHearing(WorkerLivenessReport { heard: vec![], present: 7 }),
         )])
         .chain([("submitted_since_10", Response::Submitted(vec![Ok(outcomes_since_10())]))])
+        .chain([("archived", Response::Archived(archive_page()))])
         .collect();
     let encoded: Vec<_> =
         responses.iter().map(|(name, it)| ((*name).to_owned(), it.encode())).collect();
@@ -536,6 +538,18 @@ fn responses_keep_the_bytes_of_their_format() {
     for ((_, response), (_, bytes)) in responses.into_iter().zip(&encoded) {
         assert_eq!(Response::decode(bytes), Ok(response));
     }
+}
+
+fn archive_search() -> ArchiveSearch {
+    let filter = queue::Filter { share: "acme".parse().ok(), ..queue::Filter::default() };
+    ArchiveSearch { filter, after: crate::node::ArchivePosition(7), limit: 300 }
+}
+
+fn archive_page() -> ArchivePage<ArchivedJob> {
+    let id = queue::JobId::parse("j").unwrap();
+    let job = ArchivedJob { number: JobNumber(3), id, parent: None };
+    let position = crate::node::ArchivePosition(9);
+    ArchivePage { jobs: vec![(position, job)], next: Some(position) }
 }
 
 #[test]

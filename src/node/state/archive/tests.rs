@@ -80,3 +80,20 @@ async fn a_node_without_an_archive_asks_nobody() {
     let asked = reads.read(|_| -> Result<(), _> { panic!("it was asked") }).await;
     assert_eq!(asked, Err(ArchiveUnavailable("this node keeps no archive".to_owned())));
 }
+
+#[test]
+fn merged_pages_end_where_the_first_archive_has_stopped() {
+    let page = |positions: &[u64], next: Option<u128>| {
+        let jobs = positions.iter().map(|number| {
+            let id = JobId::parse(&format!("j{number}")).unwrap();
+            let job = ArchivedJob { number: JobNumber(*number), id, parent: None };
+            (ArchivePosition((*number).into()), job)
+        });
+        ArchivePage { jobs: jobs.collect(), next: next.map(ArchivePosition) }
+    };
+    let pages = || vec![page(&[1, 4, 9], None), page(&[1, 2], Some(5)), page(&[], None)];
+
+    assert_eq!(ArchivePage::merged(pages(), 10), page(&[1, 2, 4], Some(5)));
+    assert_eq!(ArchivePage::merged(pages(), 2), page(&[1, 2], Some(2)));
+    assert_eq!(ArchivePage::merged(vec![page(&[3], None)], 1), page(&[3], None));
+}

@@ -7,10 +7,12 @@ use std::ops::Bound;
 
 use serde::{Deserialize, Serialize};
 
-use super::{SHARE_PERIOD_MS_DEFAULT, Share, ShareTimes, shares_after};
-use crate::{Change, ClockMs, JobNumber, QueueName, ShareName, State, Token, Version};
+use super::{Share, ShareTimes, shares_after};
+use crate::{
+    Change, ClockMs, JobNumber, QueueName, Rate, RateUsage, ShareName, State, Token, Version,
+};
 
-/// What a share has used of its current period. Opaque to other crates.
+/// What a share has used of its current period, in log versions 7 to 9. Opaque to other crates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeriodUsage {
     start: ClockMs,
@@ -27,19 +29,29 @@ impl State {
         if self.version < Version::SEVENTH {
             return times;
         }
+
         // A period of version 6 has only its end and the grants that are left.
         let converted = || {
-            let ((end, left), (rate, period_ms)) = (times.period?, self.rate_of(share)?);
-            let start = ClockMs(end.0.saturating_sub(period_ms)).min(self.clock);
+            let (end, left) = times.period.filter(|_| times.rate_usage.is_empty())?;
+            let rate = self.rate_of(share)?;
             Some(PeriodUsage {
-                start,
-                starts: rate.saturating_sub(left).max(1),
+                start: ClockMs(end.0.saturating_sub(rate.period_ms)).min(self.clock),
+                starts: rate.amount.saturating_sub(left).max(1),
                 first_token: Token(self.rev.0 + 1),
             })
         };
-        self.with_usage(share, times, times.usage.or_else(converted))
+        let usage = times.usage.or_else(converted);
+        if self.version < Version::TENTH {
+            return self.with_usage(share, times, usage);
+        }
+
+        let rate_usage = usage.map_or(times.rate_usage, |usage| {
+            RateUsage::of_window(usage.start, usage.starts, usage.first_token)
+        });
+        self.with_rate_usage(share, times.paused_until, rate_usage)
     }
 
+    /// The times of a share in log versions 7 to 9.
     fn with_usage(
         &self,
         share: &Share,
@@ -47,43 +59,97 @@ impl State {
         usage: Option<PeriodUsage>,
     ) -> ShareTimes {
         let current = usage.filter(|it| it.starts > 0).zip(self.rate_of(share));
-        let period = current
-            .map(|(usage, (rate, ms))| (usage.start.after(ms), rate.saturating_sub(usage.starts)));
+        let period = current.map(|(usage, rate)| {
+            (usage.start.after(rate.period_ms), rate.amount.saturating_sub(usage.starts))
+        });
         let period = period.filter(|(end, _)| self.clock < *end);
         ShareTimes { period, usage: period.and(usage), ..times }
     }
 
-    /// The rate of a share, and the length of its period in ms.
-    fn rate_of(&self, share: &Share) -> Option<(u32, u64)> {
-        let limits = self.share_limits_of(&share.0);
-        Some((limits.rate?, limits.period_ms.unwrap_or(SHARE_PERIOD_MS_DEFAULT)))
+    /// The times of a share since log version 10.
+    fn with_rate_usage(
+        &self,
+        share: &Share,
+        paused_until: Option<ClockMs>,
+        mut rate_usage: RateUsage,
+    ) -> ShareTimes {
+        let Some(rate) = self.rate_of(share) else {
+            return ShareTimes { paused_until, ..ShareTimes::default() };
+        };
+        rate_usage.expire(rate, self.clock);
+        let period = match rate_usage.full_until(rate) {
+            Some(until) => Some((until, 0)),
+            None => rate_usage.ends_at(rate).map(|end| (end, rate_usage.left(rate))),
+        };
+        ShareTimes { period, paused_until, usage: None, rate_usage }
     }
 
-    /// Counts the next grant in the period of the job's share. Begins a period if there is none and the share has a rate.
-    pub(crate) fn count_share_grant(&mut self, number: JobNumber) {
-        let Some(share) = self.job_numbered(number).share_in_queue() else { return };
-        let (times, rate) = (self.times_of(&share), self.rate_of(&share));
+    /// Edits what a share has used of its rate, if it has one. Returns the change to report if that opens the share.
+    fn edit_rate_usage(
+        &mut self,
+        share: &Share,
+        edit: impl FnOnce(&mut RateUsage, Rate),
+    ) -> Option<Change> {
+        let rate = self.rate_of(share)?;
+        let ShareTimes { paused_until, mut rate_usage, .. } = self.current_times(share);
+        edit(&mut rate_usage, rate);
+        self.set_share_times(share, self.with_rate_usage(share, paused_until, rate_usage))
+    }
+
+    pub(super) fn rate_of(&self, share: &Share) -> Option<Rate> {
+        let limits = self.share_limits_of(&share.0);
+        Rate::of(limits.rate, limits.period_ms)
+    }
+
+    /// Whether the rate of a job's share has this cost left. If not, closes the share until it has.
+    pub(crate) fn share_admits(&mut self, number: JobNumber, cost: u32) -> bool {
+        let Some(share) = self.job_numbered(number).share_in_queue() else { return true };
+        let now = self.clock;
+        let mut fits = true;
+        self.edit_rate_usage(&share, |usage, rate| fits = usage.admit(rate, now, cost));
+        fits
+    }
+
+    /// Counts a grant against the rate of the job's share, if there is one.
+    pub(crate) fn count_share_grant(&mut self, number: JobNumber, token: Token) {
+        let job = self.job_numbered(number);
+        let Some(share) = job.share_in_queue() else { return };
+        if self.version < Version::TENTH {
+            return self.count_in_period(&share, token);
+        }
+        let cost = self.cost_of(job);
+        let now = self.clock;
+        self.edit_rate_usage(&share, |usage, rate| usage.count(rate, now, cost, token));
+    }
+
+    /// Counts a grant before log version 10. Begins a period if there is none and the share has a rate.
+    fn count_in_period(&mut self, share: &Share, token: Token) {
+        let (times, rate) = (self.times_of(share), self.rate_of(share));
         if self.version < Version::SEVENTH {
             let current = times.period.filter(|period| self.clock < period.0);
-            if let Some((end, left)) =
-                current.or(rate.map(|(rate, ms)| (self.clock.after(ms), rate)))
-            {
-                self.set_share_times(
-                    &share,
-                    ShareTimes { period: Some((end, left.saturating_sub(1))), ..times },
-                );
+            let new = rate.map(|rate| (self.clock.after(rate.period_ms), rate.amount));
+            if let Some((end, left)) = current.or(new) {
+                let period = Some((end, left.saturating_sub(1)));
+                self.set_share_times(share, ShareTimes { period, ..times });
             }
         } else if rate.is_some() {
-            let first =
-                PeriodUsage { start: self.clock, starts: 0, first_token: Token(self.rev.0 + 1) };
-            let mut usage = self.current_times(&share).usage.unwrap_or(first);
+            let first = PeriodUsage { start: self.clock, starts: 0, first_token: token };
+            let mut usage = self.current_times(share).usage.unwrap_or(first);
             usage.starts += 1;
-            self.set_share_times(&share, self.with_usage(&share, times, Some(usage)));
+            self.set_share_times(share, self.with_usage(share, times, Some(usage)));
         }
     }
 
-    /// Takes a grant out of the share's period, if it was counted there. Returns the change to report if that opens the share.
-    pub(crate) fn refund_share_grant(&mut self, share: &Share, token: Token) -> Option<Change> {
+    /// Takes a grant out of the share's rate, if it still counts there. Returns the change to report if that opens the share.
+    pub(crate) fn refund_share_grant(
+        &mut self,
+        share: &Share,
+        cost: u32,
+        token: Token,
+    ) -> Option<Change> {
+        if self.version >= Version::TENTH {
+            return self.edit_rate_usage(share, |usage, _| usage.refund(cost, token));
+        }
         let times = self.times_of(share);
         let mut usage = times.usage.filter(|usage| usage.first_token <= token)?;
         usage.starts = usage.starts.saturating_sub(1);

@@ -148,7 +148,7 @@ impl Call<'_> {
         let (job, (history, read_at)) = (self.job, self.job.history().await?);
         if let Some(error) = failed.as_ref().filter(|it| it.attempt < max_attempts) {
             let at = *read_at + Duration::from_millis(error.retry_in_ms.unwrap_or(0));
-            self.back_off(at, Some(&error.message), None).await?;
+            self.back_off(at, Some(&error.message), Pauses::default()).await?;
         }
         let mut has_started = false;
         loop {
