@@ -141,6 +141,7 @@ fn name(command: &Command) -> &'static str {
         Command::EvictRows(_) => "evict_rows",
         Command::Proceed(_) => "proceed",
         Command::OperateIf(..) => "operate_if",
+        Command::PauseQueue(_) => "pause_queue_of_job",
         Command::Operate(operation) => match operation.action {
             Action::RetryJob(_) => "retry_job",
             Action::RetryJobs(_) => "retry_jobs",
@@ -172,6 +173,9 @@ fn name(command: &Command) -> &'static str {
             Action::RetryOnly { .. } => "retry_only",
             Action::CreateProvisionalQueue(_) => "create_provisional_queue",
             Action::SetRetention(_) => "set_retention",
+            Action::ConfigureQueueWithPeriod(..) => "configure_queue_with_period",
+            Action::PauseQueueFor { .. } => "pause_queue_for",
+            Action::EraseArchived(_) => "erase_archived",
         },
     }
 }
@@ -452,7 +456,7 @@ pub(super) fn one_of_each() -> Vec<(&'static str, Command)> {
         names: vec!["n".parse().unwrap()],
         dependencies: queue::Dependencies::Ignore,
     })]);
-    let commands = commands.chain([proceed(), operate_if()]);
+    let commands = commands.chain(commands_since_10());
     commands.map(|command| (name(&command), command)).collect()
 }
 
@@ -560,6 +564,20 @@ fn commands_since_8() -> [Command; 11] {
             },
         })),
         Command::EvictRows(queue::SetId { parent: JobNumber(1), rev: Rev(2) }),
+    ]
+}
+
+fn commands_since_10() -> [Command; 6] {
+    let set = SetQueue { rate_per_second: Patch::Set(100), ..SetQueue::unchanged(queue("q")) };
+    let job = queue::ArchivedJob { number: JobNumber(3), id: id("k"), parent: Some(id("j")) };
+    let erase = queue::EraseArchived { asked: "discard".into(), jobs: vec![job] };
+    [
+        proceed(),
+        operate_if(),
+        Command::PauseQueue(PauseShare { holding: holding("j", 4), ms: 60_000 }),
+        operate(Action::ConfigureQueueWithPeriod(Box::new(set.into()), 60_000)),
+        operate(Action::PauseQueueFor { queue: queue("q"), ms: 3_600_000 }),
+        operate(Action::EraseArchived(Box::new(erase))),
     ]
 }
 

@@ -8,6 +8,8 @@ use crate::history::{JobOption, Queue, Setting};
 
 pub(crate) const LEASE_MS: u64 = 1000;
 const LONG_BYTES: usize = 300;
+/// The length of the [`mark`] with which each payload begins.
+const MARK_BYTES: usize = 12;
 
 impl Queue {
     pub(crate) const ALL: [Self; 3] = [Self::A, Self::B, Self::Dead];
@@ -34,11 +36,22 @@ pub(crate) fn apply(
     at: u64,
     commands: Vec<Command>,
 ) -> Option<Result<CommandReply, Rejection>> {
+    apply_and_archive(state, at, commands, &mut Vec::new())
+}
+
+pub(crate) fn apply_and_archive(
+    state: &mut State,
+    at: u64,
+    commands: Vec<Command>,
+    archive: &mut Vec<JobView>,
+) -> Option<Result<CommandReply, Rejection>> {
     let stamp = Stamp { clock: ClockMs(at), wall: WallMs(at) };
-    let reply = state.apply(Entry { stamp, commands }).outcomes.pop().map(|it| it.result);
+    let mut applied = state.apply(Entry { stamp, commands });
+    let reply = applied.outcomes.pop().map(|it| it.result);
     while state.deadlines().is_behind {
-        state.apply(Entry { stamp, commands: vec![] });
+        applied.departed.0.extend(state.apply(Entry { stamp, commands: vec![] }).departed.0);
     }
+    archive.extend(applied.departed.0.iter().map(|job| job.view()));
     reply
 }
 
@@ -115,6 +128,10 @@ pub(crate) fn configure(queue: Queue, setting: Setting) -> Action {
             (it.shares.rate, it.shares.period_ms) = (patch(rate), patch(period_ms));
         }
         Setting::Rate(rate) => it.set.rate_per_second = patch(rate),
+        Setting::RatePer(rate, period_ms) => {
+            it.set.rate_per_second = Patch::Set(rate);
+            return Action::ConfigureQueueWithPeriod(Box::new(it), period_ms);
+        }
         Setting::Paused(is_paused) => it.set.is_paused = Some(is_paused),
         Setting::MaxJobs(jobs) => it.set.max_jobs = patch(jobs),
     }
@@ -136,7 +153,12 @@ pub(crate) struct AddCall {
 
 /// The number of the add that brought a payload.
 pub(crate) fn serial_of(payload: &Payload) -> usize {
-    payload.bytes.len() % LONG_BYTES
+    (payload.bytes.len() - MARK_BYTES) % LONG_BYTES
+}
+
+/// A text that only the payload, the result or the errors of one add contain.
+pub(crate) fn mark(kind: &str, serial: usize) -> String {
+    format!("{kind}-{serial:03};")
 }
 
 impl AddCall {
@@ -152,8 +174,10 @@ impl AddCall {
             ..NewJob::plain(format!("job-{serial}").parse().unwrap())
         };
         job.backoff.initial_ms = 100;
-        job.payload.bytes =
-            vec![b'x'; serial + LONG_BYTES * usize::from(has(JobOption::LongPayload))].into();
+        // The drain at the end of a history gives up after five idle seconds.
+        job.backoff.max_ms = 3200;
+        let padding = "x".repeat(serial + LONG_BYTES * usize::from(has(JobOption::LongPayload)));
+        job.payload.bytes = (mark("payload", serial) + &padding).into_bytes().into();
         let (mut conditions, mut mode) = (Conditions::default(), None);
         let by_schedule = has(JobOption::BySchedule);
         for option in options {
@@ -177,6 +201,7 @@ impl AddCall {
                     mode = Some(on_duplicate).filter(|_| !by_schedule);
                 }
                 JobOption::Share => conditions.share = Some(share()),
+                JobOption::Cost(cost) => _ = job.tags.insert(COST_TAG.into(), cost.to_string()),
                 JobOption::Gpu => conditions.needs = [("gpu".into(), Need::Amount(1))].into(),
                 _ => {}
             }
@@ -186,6 +211,10 @@ impl AddCall {
         let private = is_private.then(|| queue.name()).into_iter().collect();
         let by_token = has(JobOption::ByToken);
         Self { job, conditions, mode, private, by_schedule, by_token, by_sqs }
+    }
+
+    pub(crate) fn cost(&self) -> u32 {
+        self.job.tags.get(COST_TAG).map_or(1, |cost| cost.parse().unwrap())
     }
 
     pub(crate) fn has_key(&self) -> bool {
@@ -219,9 +248,10 @@ impl AddCall {
 /// The first log version whose servers proposed this command. No history begins below 6.
 pub(crate) fn first_version_of(command: &Command) -> u32 {
     match command {
+        Command::Within(within) if matches!(within.command, Command::Operate(_)) => 10,
         Command::Within(within) => first_version_of(&within.command),
         Command::Operate(operation) => first_version_of_action(&operation.action),
-        Command::Proceed(_) | Command::OperateIf(..) => 10,
+        Command::Proceed(_) | Command::OperateIf(..) | Command::PauseQueue(_) => 10,
         Command::SignalWith { .. }
         | Command::WaitWith(_)
         | Command::Send(_)
@@ -246,6 +276,9 @@ pub(crate) fn first_version_of(command: &Command) -> u32 {
 
 fn first_version_of_action(action: &Action) -> u32 {
     match action {
+        Action::ConfigureQueueWithPeriod(..)
+        | Action::PauseQueueFor { .. }
+        | Action::EraseArchived(_) => 10,
         Action::RetryOnly { .. } => 9,
         Action::CreateProvisionalQueue(_) | Action::SetRetention(_) => 8,
         Action::RetryIgnoringDependencies(_)

@@ -11,9 +11,10 @@ use queue::{
 };
 
 use crate::{
-    calls::{AddCall, serial_of},
+    calls::{AddCall, mark, serial_of},
     features::{Feature, Pair},
     history::{Items, Queue, Setting},
+    throttle::Throttle,
 };
 
 /// The invariants of `docs/guarantees.md` that the state machine can show alone.
@@ -67,6 +68,8 @@ pub(crate) enum Invariant {
     CancelledRunsEndFirst,
     /// S37: a change that expects a job as it was before its last delivery changes nothing.
     OutdatedChangesFail,
+    /// S38: no snapshot and no archive has the payload, result, errors or saved values of a discarded job.
+    ErasedDataIsGone,
 }
 
 /// The earliest time at which the work of an add may expire.
@@ -87,6 +90,8 @@ pub(crate) enum Fact {
     /// A completion, delete or cancel was acknowledged.
     Final,
     Discarded,
+    /// It was discarded on log version 10 or later.
+    Erased,
     /// A `replace` came for its key, and went to another job.
     Replaced,
     /// An operator retried or moved it.
@@ -247,7 +252,9 @@ pub(crate) struct Job {
     pub(crate) child_of: Option<(usize, usize)>,
     /// The last call that may have extended its deadline.
     extended_at: u64,
-    serial: usize,
+    /// The add that brought its payload, and the cost of that add.
+    pub(crate) serial: usize,
+    cost: u32,
     is_replacement: bool,
     /// The dependencies that a user has overridden.
     overridden: BTreeSet<usize>,
@@ -280,7 +287,12 @@ impl Job {
 
     /// What its worker returns.
     pub(crate) fn result(&self) -> Bytes {
-        serial_of(&self.add.job.payload).to_string().into()
+        mark("result", serial_of(&self.add.job.payload)).into()
+    }
+
+    /// What its worker reports at a failure. It is long enough to be cut in a shortage.
+    pub(crate) fn error(&self) -> String {
+        mark("error", serial_of(&self.add.job.payload)) + &"é".repeat(45)
     }
 
     pub(crate) fn set_named(&self, name: &str) -> Option<usize> {
@@ -346,36 +358,6 @@ impl Job {
     }
 }
 
-/// A rate limit and a pause, as a receiver experiences them.
-#[derive(Debug, Default)]
-pub(crate) struct Throttle {
-    rate: Option<(u32, u64)>,
-    period_start: u64,
-    /// The claims of the period, except those whose jobs were released unstarted.
-    pub(crate) claims: Vec<Token>,
-    pub(crate) paused_until: u64,
-}
-
-impl Throttle {
-    fn set_rate(&mut self, rate: Option<(u32, u64)>, now: u64) {
-        self.end_period(now);
-        self.rate = rate;
-        self.end_period(now);
-    }
-
-    fn end_period(&mut self, now: u64) {
-        if self.claims.is_empty() || self.rate.is_none_or(|(_, ms)| self.period_start + ms <= now) {
-            (self.period_start, self.claims) = (now, vec![]);
-        }
-    }
-
-    fn allows(&mut self, now: u64) -> bool {
-        self.end_period(now);
-        now >= self.paused_until
-            && self.rate.is_none_or(|(rate, _)| self.claims.len() < rate as usize)
-    }
-}
-
 #[derive(Debug, Default)]
 pub(crate) struct QueueSettings {
     max_age_ms: Option<u64>,
@@ -399,6 +381,8 @@ pub(crate) struct Expectations {
     pub(crate) queues: [QueueSettings; 3],
     /// Whether a rate period began on log version 6, which counts other claims.
     pub(crate) has_legacy_periods: bool,
+    /// The highest cost of an add. A queue or a share may wait for that much.
+    pub(crate) highest_cost: u32,
     pub(crate) violations: BTreeMap<Invariant, String>,
 }
 
@@ -431,12 +415,16 @@ impl Expectations {
 
     pub(crate) fn on_setting(&mut self, queue: Queue, setting: Setting) {
         self.queues[queue as usize].is_private.get_or_insert(queue == Queue::Dead);
+        let (now, version) = (self.now, self.version);
         let queue = &mut self.queues[queue as usize];
         match setting {
             Setting::MaxAge(ms) => queue.max_age_ms = ms,
             Setting::DeadLetters(after) => queue.dead_letters_after = after,
-            Setting::ShareRate(rate) => queue.share.set_rate(rate, self.now),
-            Setting::Rate(rate) => queue.whole.set_rate(rate.map(|rate| (rate, 1000)), self.now),
+            Setting::ShareRate(rate) => queue.share.set_rate(rate, now, version),
+            Setting::Rate(rate) => {
+                queue.whole.set_rate(rate.map(|rate| (rate, 1000)), now, version)
+            }
+            Setting::RatePer(rate, ms) => queue.whole.set_rate(Some((rate, ms)), now, version),
             Setting::Paused(is_paused) => {
                 queue.whole.paused_until = if is_paused { u64::MAX } else { 0 }
             }
@@ -448,6 +436,7 @@ impl Expectations {
     pub(crate) fn on_add(&mut self, add: &AddCall, id: &JobId) -> usize {
         let (now, queue, serial) =
             (self.now, Queue::named(&add.job.queue), serial_of(&add.job.payload));
+        self.highest_cost = self.highest_cost.max(add.cost());
         self.queues[queue as usize].is_private.get_or_insert(!add.private.is_empty());
         let max_age_ms =
             self.queues[queue as usize].max_age_ms.filter(|_| add.job.max_attempts.is_none());
@@ -481,6 +470,7 @@ impl Expectations {
                 child_of: None,
                 extended_at: now,
                 serial,
+                cost: add.cost(),
                 is_replacement: false,
                 overridden: [].into(),
                 parents: add.job.depends_on.iter().map(|id| self.position(id)).collect(),
@@ -505,6 +495,9 @@ impl Expectations {
             (job.serial, job.is_replacement, job.due_at, job.not_before) =
                 (serial, true, due_at, not_before);
             job.delayed_until = due_at;
+            if self.version >= Version::TENTH {
+                job.cost = add.cost();
+            }
             let holds = !job.has_saved();
             self.require_of(
                 position,
@@ -563,14 +556,16 @@ impl Expectations {
         if !job.facts.remove(&Fact::Lost) {
             job.losses_in_a_row = 0;
         }
+        let cost = if self.version >= Version::TENTH { job.cost } else { 1 };
         let mut is_allowed = now >= job.not_before;
         for throttle in
             [Some(&mut queue.whole), job.add.conditions.share.as_ref().map(|_| &mut queue.share)]
                 .into_iter()
                 .flatten()
         {
-            is_allowed &= throttle.allows(now) || self.has_legacy_periods;
-            throttle.claims.push(grant.token);
+            job.effects.extend((cost > 1 && throttle.has_rate()).then_some(Feature::Costs));
+            is_allowed &=
+                throttle.start(grant.token, cost, now, self.version) || self.has_legacy_periods;
         }
         let (is_final, is_dead_letter) = (job.is(Fact::Final), job.queue == Queue::Dead);
         self.require(Invariant::AcknowledgedIsFinal, !is_final, || {
@@ -706,14 +701,17 @@ impl Expectations {
     pub(crate) fn on_empty_claim(&mut self, queue: Queue, has_gpu: bool) {
         let may_be_suspect = |job: &Job| self.version >= Version::TENTH && job.losses_in_a_row > 0;
         let holds_suspect = self.jobs.iter().any(|job| job.is_leased() && may_be_suspect(job));
+        let (now, version) = (self.now, self.version);
+        let cost = if version >= Version::TENTH { self.highest_cost } else { 1 };
         for position in 0..self.jobs.len() {
             let (job, settings) = (&self.jobs[position], &mut self.queues[queue as usize]);
             let could_run = (job.queue, job.state) == (queue, JobState::Pending)
                 && job.add.job.group.is_none()
                 && !(holds_suspect && job.losses_in_a_row > 0)
                 && (has_gpu || job.add.conditions.needs.is_empty())
-                && settings.whole.allows(self.now)
-                && (job.add.conditions.share.is_none() || settings.share.allows(self.now));
+                && settings.whole.must_allow(cost, now, version)
+                && (job.add.conditions.share.is_none()
+                    || settings.share.must_allow(cost, now, version));
             let holds = !could_run || self.has_legacy_periods;
             self.require_of(
                 position,

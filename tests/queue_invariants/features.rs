@@ -4,8 +4,8 @@
 //! new feature doesn't compile until `history.rs` generates it, and the test fails until it has met every other feature.
 
 use queue::{
-    Action, BulkAction, Command, Conditions, ConfigureQueue, Delay, NewJob, Patch, STORED_MIN,
-    SaveTarget, SetQueue, SetRetryPolicy, SetShareLimits,
+    Action, BulkAction, COST_TAG, Command, Conditions, ConfigureQueue, Delay, NewJob, Patch,
+    STORED_MIN, SaveTarget, SetQueue, SetRetryPolicy, SetShareLimits,
 };
 
 macro_rules! features {
@@ -48,7 +48,10 @@ features!(
     Restarts,
     Retention,
     Children,
-    Path
+    Path,
+    Costs,
+    QueuePauses,
+    Erase
 );
 
 pub(crate) type Pair = (Feature, Feature);
@@ -82,6 +85,7 @@ pub(crate) fn of_command(command: &Command) -> Vec<Feature> {
         Command::Release(_) => vec![Feature::Snooze],
         Command::Cancel(_) => vec![Feature::Purge],
         Command::PauseShare(_) => vec![Feature::Pauses],
+        Command::PauseQueue(_) => vec![Feature::QueuePauses],
         Command::SetLease(_) | Command::CancelLate(_) => vec![Feature::Sqs],
         Command::Save(save) => vec![match save.target {
             SaveTarget::Step(_) | SaveTarget::WorkflowStep(_) | SaveTarget::Checkpoint(_) => {
@@ -113,7 +117,14 @@ fn of_action(action: &Action) -> Vec<Feature> {
         Action::SetQueue(set) | Action::PlaceQueue { set, .. } => {
             return of_settings(&set.clone().into());
         }
-        Action::ConfigureQueue(settings) => return of_settings(settings),
+        Action::ConfigureQueue(settings) | Action::ConfigureQueueWithPeriod(settings, _) => {
+            return of_settings(settings);
+        }
+        Action::DiscardJob(_) | Action::DiscardJobs(_) => {
+            return vec![Feature::Purge, Feature::Erase];
+        }
+        Action::EraseArchived(_) => Feature::Erase,
+        Action::PauseQueueFor { .. } => Feature::QueuePauses,
         Action::SetSchedule(set) => return of_job(&set.job, &set.conditions),
         Action::OnJobs(on) => of_job_action(&on.action),
         Action::RetryJob(_)
@@ -128,11 +139,9 @@ fn of_action(action: &Action) -> Vec<Feature> {
         | Action::PauseQueue { .. }
         | Action::PauseShare { .. }
         | Action::DrainWorker { .. } => Feature::Pauses,
-        Action::PurgeQueue(_)
-        | Action::DeleteQueue(_)
-        | Action::DiscardJob(_)
-        | Action::DiscardJobs(_)
-        | Action::BoundDeadLetters(_) => Feature::Purge,
+        Action::PurgeQueue(_) | Action::DeleteQueue(_) | Action::BoundDeadLetters(_) => {
+            Feature::Purge
+        }
         Action::PauseSchedule { .. } | Action::DeleteSchedule(_) | Action::RunSchedule { .. } => {
             Feature::Schedules
         }
@@ -190,6 +199,7 @@ fn of_job(job: &NewJob, conditions: &Conditions) -> Vec<Feature> {
         expires_in_ms,
         depends_on,
         group,
+        tags,
         id: _,
         queue: _,
         work_type: _,
@@ -197,7 +207,6 @@ fn of_job(job: &NewJob, conditions: &Conditions) -> Vec<Feature> {
         lease_ms: _,
         backoff: _,
         on_dependency_failure: _,
-        tags: _,
     } = job;
     let Conditions { needs, run_max_ms, depends_min: _, share: _ } = conditions;
     used([
@@ -206,6 +215,7 @@ fn of_job(job: &NewJob, conditions: &Conditions) -> Vec<Feature> {
         (Feature::Attempts, max_attempts.is_some()),
         (Feature::Expiry, expires_in_ms.is_some()),
         (Feature::Dependencies, !depends_on.is_empty()),
+        (Feature::Costs, tags.contains_key(COST_TAG)),
         (Feature::Groups, group.is_some()),
         (Feature::Needs, !needs.is_empty()),
         (Feature::RunMax, run_max_ms.is_some()),

@@ -64,6 +64,10 @@ pub(crate) enum Step {
     OnMember(Member, usize, JobAction),
     Purge(Queue),
     PauseShare(Queue, u64),
+    /// Pauses a queue for a time; with 0, resumes it.
+    PauseQueue(Queue, u64),
+    /// Discards one of the finished jobs. A history with this step discards all others at its end.
+    Erase(usize),
     Shortage(bool),
     /// Sets the retention to this many times the shortest, with or without `shortens_ids`.
     Retention(u64, bool),
@@ -86,6 +90,8 @@ pub(crate) enum Setting {
     /// With its period.
     ShareRate(Option<(u32, u64)>),
     Rate(Option<u32>),
+    /// With its period.
+    RatePer(u32, u64),
     Paused(bool),
     MaxJobs(Option<u64>),
 }
@@ -102,6 +108,7 @@ pub(crate) enum JobOption {
     Group,
     Unique(OnDuplicate),
     Share,
+    Cost(u32),
     Gpu,
     LongPayload,
     Private,
@@ -118,6 +125,11 @@ pub(crate) enum End {
     Snooze(u64),
     /// A release or a failure with a delay and `pause_share_ms`.
     RetryAfter {
+        ms: u64,
+        counts: bool,
+    },
+    /// A release or a failure with `pause_queue_ms`.
+    Outage {
         ms: u64,
         counts: bool,
     },
@@ -326,6 +338,7 @@ impl Generator {
                 .into(),
             Feature::DeadLetters => set(Setting::DeadLetters(self.pick(&[None, Some(1), Some(2)]))),
             Feature::Rates => set(Setting::ShareRate(Some((self.pick(&[1, 2]), self.ms())))),
+            Feature::Costs => set(Setting::RatePer(self.pick(&[4, 6]), self.ms())),
             _ => vec![],
         }
     }
@@ -354,7 +367,13 @@ impl Generator {
             Feature::Groups => JobOption::Group,
             Feature::Unique => JobOption::Unique(self.pick(&[Skip, Follow, Replace, Replace])),
             // A job with its own attempts or expiry has no maximum age. The share links it to jobs that have.
-            Feature::Rates | Feature::Pauses | Feature::MaxAge => JobOption::Share,
+            Feature::Rates | Feature::Pauses | Feature::QueuePauses | Feature::MaxAge => {
+                JobOption::Share
+            }
+            Feature::Costs => {
+                let cost = JobOption::Cost(self.pick(&[2, 2, 3]));
+                return self.pick(&[vec![cost], vec![cost, JobOption::Share]]);
+            }
             Feature::Schedules => JobOption::BySchedule,
             Feature::Tokens => JobOption::ByToken,
             Feature::Sqs => JobOption::BySqs,
@@ -375,8 +394,16 @@ impl Generator {
             | Feature::Retention
             | Feature::Children
             | Feature::Path
+            | Feature::Erase
             | Feature::Shortage => return vec![],
         }]
+    }
+
+    fn costs(&mut self, queue: Queue, ms: u64) -> Vec<Step> {
+        let rate = self.pick(&[2, 3, 4, 6]);
+        let setting =
+            self.pick(&[Setting::RatePer(rate, ms), Setting::ShareRate(Some((rate, ms)))]);
+        vec![Step::Set(queue, setting), Step::Run(queue), Step::Run(queue)]
     }
 
     fn saves(&mut self, position: usize) -> Vec<Step> {
@@ -501,6 +528,11 @@ impl Generator {
                 Step::PauseShare(queue, self.pick(&[0, ms])),
                 set(Setting::Paused(self.0.random_ratio(1, 4))),
             ],
+            Feature::Costs => self.costs(queue, ms),
+            Feature::QueuePauses => {
+                vec![end(End::Outage { ms, counts }), Step::PauseQueue(queue, self.pick(&[0, ms]))]
+            }
+            Feature::Erase => vec![Step::Erase(position)],
             Feature::DeadLetters => vec![
                 on_job(JobAction::MoveBack),
                 on_job(JobAction::Move(queue)),

@@ -1,7 +1,9 @@
 //! Plays a history against the state machine, and reports each response and read to the expectations.
 
 mod children;
+mod erasures;
 mod path;
+mod pauses;
 mod resuming;
 mod scenarios;
 mod workflows;
@@ -47,6 +49,9 @@ pub(crate) fn run(version: u32, steps: &[Step]) -> Report {
     if run.sent.contains(&Feature::Children) {
         run.check_leaks();
     }
+    if steps.iter().any(|step| matches!(step, Step::Erase(_))) {
+        run.discard_all();
+    }
     run.read_queues();
     let mut pairs = run.users.pairs();
     pairs.retain(|(one, other)| run.sent.contains(one) && run.sent.contains(other));
@@ -79,6 +84,8 @@ struct Call {
 #[derive(Default)]
 struct Run {
     state: State,
+    /// The jobs that have left the state.
+    archive: Vec<JobView>,
     version: u32,
     users: Expectations,
     deliveries: Vec<Delivery>,
@@ -99,6 +106,7 @@ impl Run {
     fn step(&mut self, step: &Step) {
         let now = self.users.now;
         match *step {
+            Step::Set(_, Setting::RatePer(..)) if self.state.version() < 10 => {}
             Step::Set(queue, setting) => {
                 assert!(self.operate(calls::configure(queue, setting)));
                 self.users.on_setting(queue, setting);
@@ -147,16 +155,9 @@ impl Run {
                     job.effects.insert(Feature::Purge);
                 }
             }
-            Step::PauseShare(queue, ms) => {
-                assert!(self.operate(Action::PauseShare {
-                    queue: queue.name(),
-                    share: calls::share(),
-                    ms
-                }));
-                let share = &mut self.users.queues[queue as usize].share;
-                share.paused_until = if ms == 0 { 0 } else { share.paused_until.max(now + ms) };
-                share.claims.retain(|_| ms > 0);
-            }
+            Step::PauseShare(queue, ms) => self.pause_share(queue, ms),
+            Step::PauseQueue(queue, ms) => self.pause_queue(queue, ms),
+            Step::Erase(position) => self.discard_finished(position),
             Step::Shortage(is_short) => {
                 self.is_short =
                     self.send(vec![Command::SetShortage(is_short)]).is_some() && is_short;
@@ -192,7 +193,8 @@ impl Run {
             return None;
         }
         self.sent.extend(commands.iter().flat_map(features::of_command));
-        let result = calls::apply(&mut self.state, self.users.now, commands);
+        let result =
+            calls::apply_and_archive(&mut self.state, self.users.now, commands, &mut self.archive);
         self.users.version = Version(self.state.version());
         result?.ok()
     }
@@ -277,6 +279,7 @@ impl Run {
                     WaitReason::Group { .. } => Some(Feature::Groups),
                     WaitReason::Rate { .. } | WaitReason::ShareRate { .. } => Some(Feature::Rates),
                     WaitReason::Paused | WaitReason::SharePaused { .. } => Some(Feature::Pauses),
+                    WaitReason::PausedUntil { .. } => Some(Feature::QueuePauses),
                     _ => None,
                 }
             }));
@@ -337,7 +340,7 @@ impl Run {
         if self.state.schedule(&schedule).is_some_and(|known| known.job.queue != add.job.queue) {
             assert!(self.operate(Action::DeleteSchedule(schedule.clone())));
         }
-        assert!(self.operate(Action::SetSchedule(Box::new(SetSchedule {
+        let is_set = self.operate(Action::SetSchedule(Box::new(SetSchedule {
             schedule: schedule.clone(),
             times: Recurrence::Every(1),
             job: add.job.clone(),
@@ -346,7 +349,12 @@ impl Run {
             overlap,
             is_paused: None,
             next: Some(WallMs(0)),
-        }))));
+        })));
+        if !is_set {
+            assert!(add.cost() > 1, "only a cost above a rate is a reason to refuse a schedule");
+            return None;
+        }
+
         let next = |state: &State| state.schedule(&schedule).unwrap().next.unwrap();
         let from = next(&self.state);
         let times = vec![(WallMs(from.0 + 1), add.job.id.clone())];
@@ -436,17 +444,16 @@ impl Run {
     }
 
     fn end_delivery(&mut self, delivery: usize, end: End) {
+        if let End::Outage { ms, counts } = end {
+            return self.report_outage(delivery, ms, counts);
+        }
         self.deliveries[delivery].is_held = false;
         let Delivery { job, queue, holding, .. } = self.deliveries[delivery].clone();
         let (now, job, limits) =
             (self.users.now, &mut self.users.jobs[job], &mut self.users.queues[queue as usize]);
-        let fail = |retry| {
-            Command::Fail(Fail {
-                holding: holding.clone(),
-                error: Some("é".repeat(50).into()),
-                retry,
-            })
-        };
+        let error = Some(job.error().into());
+        let fail =
+            |retry| Command::Fail(Fail { holding: holding.clone(), error: error.clone(), retry });
         let release = |delay_ms| Command::Release(Release { holding: holding.clone(), delay_ms });
         job.unstarted.retain(|_| end == End::Unstarted);
         job.facts.extend((end == End::Unstarted).then_some(Fact::Lost));
@@ -467,10 +474,10 @@ impl Run {
                         .into_iter()
                         .chain((queue != Queue::Dead).then_some(Fact::Succeeded)),
                 );
-                let result = job.child_of.map(|_| job.result());
+                let result = Some(job.result());
                 vec![Command::Complete(Complete { holding, result, then: vec![] })]
             }
-            End::Fail => vec![fail(Retry::Backoff)],
+            End::Fail | End::Outage { .. } => vec![fail(Retry::Backoff)],
             End::FailForGood => {
                 job.facts.insert(Fact::Refused);
                 vec![fail(Retry::Never)]
@@ -495,9 +502,8 @@ impl Run {
             }
             End::Unstarted => {
                 job.effects.insert(Feature::Prefetch);
-                for throttle in [&mut limits.whole, &mut limits.share] {
-                    throttle.claims.retain(|token| *token != holding.token);
-                }
+                limits.whole.refund(holding.token);
+                limits.share.refund(holding.token);
                 vec![calls::release_unstarted(&self.state, holding)]
             }
             End::Reveal => {
@@ -552,7 +558,7 @@ impl Run {
         let is_stopped = self.state.saved(&id).is_some_and(|saved| saved.stop.is_some());
         let is_done = match action {
             JobAction::Cancel => self.send(vec![Command::Cancel(Cancel { job: id })]).is_some(),
-            JobAction::Discard => self.operate(Action::DiscardJob(id)),
+            JobAction::Discard => self.discard(position),
             JobAction::Retry => self.operate(Action::RetryJob(id)),
             JobAction::RetryIgnoringDependencies => {
                 self.operate(Action::RetryIgnoringDependencies(id))
@@ -664,6 +670,10 @@ impl Run {
     }
 
     fn probe(&mut self, queue: Queue) {
+        // An unstarted job has still been the probe after a pause. It has also used its share's turn, so other costs come next.
+        if self.users.queues[queue as usize].whole.awaits_probe() || self.users.highest_cost > 1 {
+            return;
+        }
         let (now, request_id) = (self.users.now, self.request_id());
         let mut probed = calls::restored(&self.state);
         for grant in calls::grants(calls::apply(

@@ -1,4 +1,4 @@
-//! Checks invariants 1 to 9, S9 and S32 to S37 of `docs/guarantees.md` for every pair of features.
+//! Checks invariants 1 to 9, S9, S28 and S32 to S38 of `docs/guarantees.md` for every pair of features.
 //!
 //! The test sees only commands, their outcomes and public reads. Unlike `tests/queue_model`, it doesn't restate the rules: it
 //! knows what users expect. `QUEUE_INVARIANTS_ROUNDS` sets the number of histories per pair.
@@ -12,6 +12,7 @@ mod features;
 mod history;
 mod limit_changes;
 mod run;
+mod throttle;
 
 use std::collections::{BTreeMap, BTreeSet};
 

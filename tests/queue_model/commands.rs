@@ -4,6 +4,7 @@
 mod audit;
 mod collisions;
 mod conditions;
+mod costs;
 mod families;
 mod giving_up;
 mod many;
@@ -67,6 +68,8 @@ pub(crate) struct Profile {
     pub(crate) has_children: bool,
     /// The entry that switches from version 9 to a later one, or 0 if the log skips version 9.
     pub(crate) path_from: u32,
+    /// Whether there are costs, timed pauses of queues and erasures, in runs of version 10 or later.
+    pub(crate) has_costs: bool,
 }
 
 impl Profile {
@@ -111,6 +114,7 @@ impl Profile {
             has_workflows: (5..11).contains(&(seed % 19)),
             has_children: seed % 23 < 4,
             path_from: if seed % 29 < 7 { 135 } else { 0 },
+            has_costs: seed % 31 < 8,
         }
     }
 }
@@ -144,6 +148,7 @@ pub(crate) struct Generator {
     recent: collisions::Recent,
     waits: Vec<queue::Wait>,
     families: families::Families,
+    costs: costs::Costs,
 }
 
 impl Generator {
@@ -168,6 +173,7 @@ impl Generator {
             recent: collisions::Recent::default(),
             waits: Vec::new(),
             families: families::Families::default(),
+            costs: costs::Costs::default(),
         }
     }
 
@@ -230,6 +236,9 @@ impl Generator {
             if self.profile.version >= 10 {
                 self.add_path(&mut commands);
             }
+            if self.has_costs() {
+                self.add_costs(&mut commands);
+            }
         }
         self.entries += 1;
         Entry { stamp, commands }
@@ -261,6 +270,10 @@ impl Generator {
         Some(Command::Announce(queue::Announcement { worker, concurrency, is_stopped }))
     }
 
+    fn has_costs(&self) -> bool {
+        self.profile.version >= 10 && self.profile.has_costs
+    }
+
     /// The seed of what is looked at.
     pub(crate) fn look(&mut self) -> u64 {
         self.rng.random()
@@ -283,6 +296,9 @@ impl Generator {
                     self.families.note(grant);
                 }
             }
+        }
+        if self.has_costs() {
+            self.costs.learn(applied);
         }
         let old = self.holdings.len().saturating_sub(100);
         self.holdings.drain(..old);

@@ -533,6 +533,48 @@ fn bytes_of_child_sets_are_those_of_version_8() {
     );
 }
 
+/// A queue and a share that have counted a cost, a worker's pause of that queue, and an erased job.
+#[test]
+fn bytes_of_rates_pauses_and_erased_jobs_are_those_of_version_10() {
+    let mut configure = ConfigureQueue::from(SetQueue::unchanged(job("held").queue));
+    configure.set.rate_per_second = Patch::Set(100);
+    configure.shares.rate = Patch::Set(50);
+    let held = NewJob { tags: [(queue::COST_TAG.into(), "7".into())].into(), ..job("held") };
+    let shared = Conditions { share: ShareName::parse("s").ok(), ..Conditions::default() };
+    let add = AddWithConditions {
+        jobs: vec![held, job("erased")],
+        conditions: vec![shared],
+        private: BTreeSet::new(),
+    };
+    let holding = LeaseRef { job: id("held"), token: Token(5) };
+    let commands = vec![
+        Command::Switch(Version(10)),
+        operate(1, Action::ConfigureQueueWithPeriod(Box::new(configure), 60_000)),
+        Command::AddWith(add),
+        Command::Cancel(Cancel { job: id("erased") }),
+        claim(1),
+        Command::PauseQueue(PauseShare { holding, ms: 500 }),
+        operate(2, Action::DiscardJob(id("erased"))),
+    ];
+
+    let mut state = State::default();
+    let stamp = Stamp { clock: ClockMs(1), wall: WallMs(1_000_000) };
+    for outcome in state.apply(Entry { stamp, commands }).outcomes {
+        outcome.result.expect("every command of the history is in order");
+    }
+
+    let image = state.freeze();
+    let records = image.records().filter(|record| {
+        matches!(record, Record::Throttle(..) | Record::ShareRate(..) | Record::Erased(..))
+    });
+    let encoded: Vec<_> = records.map(|record| options().serialize(&record).unwrap()).collect();
+    assert_eq!(
+        (encoded.len(), xxh3_64(&encoded.concat())),
+        (3, 14_533_897_704_098_652_952),
+        "{FORMAT}"
+    );
+}
+
 /// What the rules make of a long history that follows one version of them.
 fn made_of_a_history(version: u32, has_tokens: bool) -> (usize, u64) {
     let mut chains = Vec::new();
@@ -567,7 +609,7 @@ fn newest_version_keeps_its_rules() {
         (10, 14),
         "add the new version's history"
     );
-    assert_eq!(made_of_a_history(10, true), (172_996, 8_753_833_892_573_036_604), "{CHANGED}");
+    assert_eq!(made_of_a_history(10, true), (179_065, 15_466_740_130_453_294_790), "{CHANGED}");
 }
 
 #[test]

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use queue::{
-    ChildrenView, Deadlines, Filter, JobOrTombstone, JobState, JobView, LeaseRef, Order, QueueName,
-    RetryJobs, SaveTarget, SavedView, ShareName, State, StepError, StepFailure, Token, Totals,
-    WaitReason, WallMs, WorkType, WorkerId,
+    ChildrenView, Deadlines, Filter, JobNumber, JobOrTombstone, JobState, JobView, LeaseRef, Order,
+    QueueName, RetryJobs, SaveTarget, SavedView, ShareName, State, StepError, StepFailure, Token,
+    Totals, WaitReason, WallMs, WorkType, WorkerId,
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 
@@ -39,6 +39,8 @@ pub(crate) fn compare_everything(state: &State, model: &Model) -> Result<(), Str
     same("the shortage", &state.is_short_of_space(), &model.is_short)?;
     same("the version", &state.version(), &model.version)?;
     same("the retention", &state.retention().retention_ms, &model.retention)?;
+    let erased = (0..=model.added).filter(|number| state.erased().contains(JobNumber(*number)));
+    same("the erased jobs", &erased.collect(), &model.erased)?;
     same("the dead letters", &state.dead_letters(), &model.dead_letters())?;
     let Deadlines { clock, wall, is_behind } = state.deadlines();
     let deadlines = (clock.map(|at| at.0), wall.map(|at| at.0), is_behind);

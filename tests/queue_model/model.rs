@@ -13,6 +13,7 @@ mod claim;
 mod conditions;
 mod deadlock;
 mod encounters;
+mod erase;
 mod eviction;
 mod giving_up;
 mod groups;
@@ -25,6 +26,7 @@ mod lost_dependencies;
 mod mailbox;
 mod marks;
 mod operations;
+mod own_queues;
 mod pages;
 mod path;
 mod preconditions;
@@ -43,12 +45,14 @@ mod signals;
 mod supersede;
 mod suspects;
 mod sweeps;
+mod throttles;
 mod time;
 mod tokens;
 mod unique;
 mod views;
 mod waits;
 mod why;
+mod windows;
 mod within;
 mod workers;
 mod workflows;
@@ -88,6 +92,8 @@ pub(crate) struct Model {
     read_versions: BTreeMap<queue::RecordVersion, preconditions::Contents>,
     /// In the order of burial.
     pub(crate) graves: Vec<Grave>,
+    /// The numbers of the erased jobs.
+    pub(crate) erased: BTreeSet<u64>,
     pub(crate) retention: u64,
     /// The time of each change, and the retention until then.
     former_retentions: Vec<(u64, u64)>,
@@ -137,6 +143,8 @@ pub(crate) struct Model {
     pub(crate) ignored: Option<Rule>,
     /// The patterns of the caller's queues, during a command of a token for some queues.
     reach: Option<Vec<String>>,
+    /// The same during an operation, whose effects see the jobs of all queues.
+    operator_reach: Option<Vec<String>>,
     changes: Vec<Change>,
     line: shares::Line,
     reservations: Vec<reservations::Reservation>,
@@ -340,6 +348,7 @@ impl Model {
             cancelled_parents: BTreeSet::new(),
             read_versions: BTreeMap::new(),
             graves: Vec::new(),
+            erased: BTreeSet::new(),
             retention: limits.retention_ms,
             former_retentions: Vec::new(),
             are_ids_shortened: false,
@@ -371,6 +380,7 @@ impl Model {
             encounters: BTreeMap::new(),
             ignored: None,
             reach: None,
+            operator_reach: None,
             changes: Vec::new(),
             line: shares::Line::default(),
             reservations: Vec::new(),
@@ -457,6 +467,7 @@ impl Model {
                 self.complete(&it.with.complete, &it.with.conditions, &it.modes)
             }
             Command::PauseShare(pause) => self.pause_share_of_job(pause),
+            Command::PauseQueue(pause) => self.pause_queue_of_job(pause),
             Command::AddTo(add) => self.add_to(add),
             Command::SetLease(set) => self.set_lease(set),
             Command::CancelLate(cancel) => self.cancel_late(cancel),
@@ -483,6 +494,7 @@ impl Model {
                 self.version = self.version.max(*version);
                 if reaches_10 {
                     self.lift_limits_of_letters();
+                    self.convert_seconds();
                     self.wake_jobs_with_messages();
                 }
                 Ok(CommandReply::Switched(once))

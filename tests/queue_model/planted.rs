@@ -341,6 +341,25 @@ pub(crate) enum Rule {
     GrantsSayBlank,
     SetsAreRequired,
     StartsCountAsNames,
+    CostsCount,
+    CostsMustFit,
+    CheapJobsWait,
+    SharesAwaitCosts,
+    SlicesEndWithTheirLastStart,
+    SwitchKeepsStarts,
+    ReplaceBringsItsCost,
+    OneJobProbes,
+    LaterPausesHold,
+    ResumeEndsWaits,
+    AwaitedResultsAreNotErased,
+    RetainedResultsAreErased,
+    RowsAreErased,
+    OperationsSpareForeignJobs,
+    OperationsSpareForeignQueues,
+    OperationsSpareForeignSchedules,
+    OperationsSpareForeignChildren,
+    BulkActionsSkipForeignJobs,
+    MovesStayInReach,
 }
 
 const RULES: [Rule; 39] = [
@@ -704,6 +723,29 @@ const RULES_OF_SAFE_DEFAULTS: [Rule; 7] = [
     Rule::SchedulesKeepTheirQueue,
 ];
 
+/// The rules of version 10 that runs with costs, timed pauses, erasures and restricted operations notice.
+const RULES_OF_COSTS: [Rule; 19] = [
+    Rule::CostsCount,
+    Rule::CostsMustFit,
+    Rule::CheapJobsWait,
+    Rule::SharesAwaitCosts,
+    Rule::SlicesEndWithTheirLastStart,
+    Rule::SwitchKeepsStarts,
+    Rule::ReplaceBringsItsCost,
+    Rule::OneJobProbes,
+    Rule::LaterPausesHold,
+    Rule::ResumeEndsWaits,
+    Rule::AwaitedResultsAreNotErased,
+    Rule::RetainedResultsAreErased,
+    Rule::RowsAreErased,
+    Rule::OperationsSpareForeignJobs,
+    Rule::OperationsSpareForeignQueues,
+    Rule::OperationsSpareForeignSchedules,
+    Rule::OperationsSpareForeignChildren,
+    Rule::BulkActionsSkipForeignJobs,
+    Rule::MovesStayInReach,
+];
+
 /// Within so many seeds each has to be noticed.
 const SEEDS: u64 = 100;
 
@@ -742,6 +784,12 @@ fn an_ignored_rule_of_the_safe_defaults_is_noticed() {
     assert_noticed(RULES_OF_SAFE_DEFAULTS.into());
 }
 
+#[test]
+#[ignore = "slow"]
+fn an_ignored_rule_of_costs_pauses_erasures_or_restrictions_is_noticed() {
+    assert_noticed(RULES_OF_COSTS.into());
+}
+
 fn assert_noticed(mut missed: Vec<Rule>) {
     missed.retain(|rule| !(5_001..5_001 + SEEDS).any(|seed| is_noticed(seed, *rule)));
     assert!(missed.is_empty(), "nothing shows that {missed:?} are ignored");
@@ -760,15 +808,17 @@ fn is_noticed(seed: u64, rule: Rule) -> bool {
         gives_up,
         resumes,
         has_workflows: RULES_OF_WORKFLOWS.contains(&rule) || RULES_OF_THE_PATH.contains(&rule),
-        has_children: RULES_OF_CHILDREN.contains(&rule),
+        has_children: RULES_OF_CHILDREN.contains(&rule)
+            || matches!(rule, Rule::RowsAreErased | Rule::OperationsSpareForeignChildren),
+        has_costs: RULES_OF_COSTS.contains(&rule),
         collides: RULES_OF_COLLISIONS.contains(&rule) || resumes && !seed.is_multiple_of(3),
         marks_from: if gives_up { 80 } else { 0 },
         ..Profile::of(seed)
     };
-    let run = || {
+    let run = |ignored| {
         let mut generator = Generator::new(seed, profile);
         let mut pair = Pair::new(profile);
-        pair.model.ignored = Some(rule);
+        pair.model.ignored = ignored;
         for _ in 0..ENTRIES_PER_SEED {
             let entry = generator.entry();
             let step = Step { entry, restores: false, counts: false, look: generator.look() };
@@ -777,5 +827,8 @@ fn is_noticed(seed: u64, rule: Rule) -> bool {
         }
         Ok::<_, String>(())
     };
-    !matches!(catch_unwind(AssertUnwindSafe(run)), Ok(Ok(())))
+    let fails = |ignored| !matches!(catch_unwind(AssertUnwindSafe(|| run(ignored))), Ok(Ok(())));
+
+    // A run that also fails without the bug shows nothing. For all rules, that check would take minutes.
+    fails(Some(rule)) && !(profile.has_costs && fails(None))
 }

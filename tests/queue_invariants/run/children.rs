@@ -338,9 +338,10 @@ impl Run {
         let expected = known.children.iter().zip(&states).map(|(child, state)| {
             let job = child.map(|it| &self.users.jobs[it]);
             let result = job
-                .filter(|it| it.state == JobState::Completed)
+                .filter(|it| it.state == JobState::Completed && !it.is(Fact::Erased))
                 .map(crate::expectations::Job::result);
-            (job.map(|it| (it.add.job.id.clone(), it.queue.name())), *state, result, job.is_none())
+            let is_omitted = *state == Some(JobState::Completed) && result.is_none();
+            (job.map(|it| (it.add.job.id.clone(), it.queue.name())), *state, result, is_omitted)
         });
         let rows =
             view.rows(0..u32::MAX, |_| true).map(|it| (it.job, it.state, it.result, it.is_omitted));

@@ -70,7 +70,7 @@ impl Run {
     }
 
     pub(super) fn new_value(&mut self) -> Arc<str> {
-        self.request_id().as_str().into()
+        format!("value-{};", self.request_id()).into()
     }
 
     pub(super) fn save(&mut self, position: usize, name: &'static str, is_held: bool) {

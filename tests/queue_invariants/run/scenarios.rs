@@ -18,7 +18,11 @@ impl Run {
             }
             assert!(self.operate(Action::PauseQueue { queue: queue.name(), is_paused }));
             let whole = &mut self.users.queues[queue as usize].whole;
-            whole.paused_until = if is_paused { u64::MAX } else { 0 };
+            if is_paused {
+                whole.paused_until = u64::MAX;
+            } else {
+                whole.resume_queue();
+            }
         }
     }
 

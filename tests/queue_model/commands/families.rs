@@ -57,6 +57,11 @@ impl Generator {
         let rows = sets.iter().flat_map(|set| set.rows(0..u32::MAX, |_| true));
         self.families.children = rows.filter_map(|row| Some(row.job?.0)).collect();
         self.families.sets = sets.iter().map(|set| set.id).collect();
+        if self.has_costs() {
+            for parent in self.families.parents.iter().rev().take(8).rev() {
+                self.costs.learn_children_of(state, parent);
+            }
+        }
     }
 
     pub(super) fn add_families(&mut self, commands: &mut Vec<Command>) {

@@ -189,7 +189,10 @@ impl Model {
                         index: u32::try_from(index).unwrap(),
                     });
                 }
-                None => is_new = true,
+                None => {
+                    self.check_cost(index, job, &held_to(index))?;
+                    is_new = true;
+                }
             }
         }
         self.may_be_unique(jobs, modes)?;

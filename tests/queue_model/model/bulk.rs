@@ -4,13 +4,17 @@ use queue::{
     BulkAction, BulkCommand, CallEffect, CommandReply, Dependencies, JobNumber, JobState, Rejection,
 };
 
-use super::{Model, Rule, leased, marks::can_move_back};
+use super::{Model, Rule, leased, marks::can_move_back, own_queues::Effect};
 
 impl Model {
     pub(super) fn on_jobs(&mut self, on: &BulkCommand) -> CommandReply {
         let (mut count, mut stopped, mut next) = (0, None, on.next);
         for number in &on.jobs {
             let Some(job) = self.jobs.iter().find(|job| job.number == number.0) else { continue };
+            if self.is_left_to_others(job, Effect::of(&on.action)) {
+                self.encounter("foreign job skipped in bulk");
+                continue;
+            }
             let (id, state) = (job.new.id.clone(), job.state_seen());
             let is_for_it = match on.action {
                 BulkAction::Retry => state.is_terminal(),
@@ -20,7 +24,7 @@ impl Model {
                 }
                 BulkAction::MoveBack => can_move_back(state),
                 BulkAction::Cancel => !state.is_terminal(),
-                BulkAction::Discard => state == JobState::Failed,
+                BulkAction::Discard => self.may_discard(state),
                 BulkAction::Change(_) => !leased(state),
             };
             let is_other = !on.states.is_empty() && !on.states.contains(&state);

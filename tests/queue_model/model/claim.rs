@@ -26,6 +26,7 @@ impl Model {
                 && self.is_ready(*at)
                 && self.is_open(&new.queue)
                 && self.has_open_share(*at)
+                && !self.is_overtaken(*at)
         };
         let ready = (0..self.jobs.len()).filter(fits);
         let ready: Vec<usize> = ready.collect();
@@ -127,7 +128,7 @@ impl Model {
         let (mut bytes, mut comparisons, mut closed) = (0, 0, 0);
         while granted.len() < claim.max.min(1000) as usize && closed < self.limits.steps_max {
             let Some(at) = self.next_for(claim, capacity) else { break };
-            if self.closes_by_new_rate(at) {
+            if self.closes_by_new_rate(at) || self.awaits_cost(at) {
                 closed += 1;
                 continue;
             }
@@ -152,7 +153,7 @@ impl Model {
             self.note_served(at);
             granted.push(ClaimedJob::Granted(self.grant(&self.jobs[at])));
             let queue = self.jobs[at].new.queue.clone();
-            self.count_grant(&queue);
+            self.count_grant(at);
             if self.version >= 7 && !capacity.is_empty() {
                 comparisons += self.comparisons(claim, &queue);
             }

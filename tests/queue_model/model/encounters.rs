@@ -56,7 +56,9 @@ impl Model {
             Command::CompleteUnique(it) => {
                 (is_purged(&it.with.complete.holding.job), "purged met by complete")
             }
-            Command::PauseShare(it) => (is_purged(&it.holding.job), "purged met by a pause"),
+            Command::PauseShare(it) | Command::PauseQueue(it) => {
+                (is_purged(&it.holding.job), "purged met by a pause")
+            }
             Command::AddTo(it) => (is_purged(&it.job.id), "purged met by add"),
             Command::SetLease(it) => (is_purged(&it.holding.job), "purged met by a new lease"),
             Command::CancelLate(it) => (is_purged(&it.holding.job), "purged met by cancel"),
@@ -130,6 +132,9 @@ impl Model {
             | Action::SetRetention(_)
             | Action::PlaceQueue { .. }
             | Action::ConfigureQueue(_)
+            | Action::ConfigureQueueWithPeriod(..)
+            | Action::PauseQueueFor { .. }
+            | Action::EraseArchived(_)
             | Action::PauseShare { .. }
             | Action::ChangeJob(_)
             | Action::OnJobs(_)

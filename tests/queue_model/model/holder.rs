@@ -288,7 +288,7 @@ impl Model {
             self.schedule(at, release.delay_ms.max(inherited).max(backoff_ms));
         }
         if is_unstarted {
-            self.refund_queue(&self.jobs[at].new.queue.clone(), release.holding.token.0);
+            self.refund_queue(at, release.holding.token.0);
             self.refund_share(at, release.holding.token.0);
         } else if has_children {
             self.extend_age_since_8(at, Rule::AgeAfterPageBackoff, "age from a page's backoff");

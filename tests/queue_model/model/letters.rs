@@ -7,7 +7,7 @@ use queue::{
     Rejection, SetDeadLetterLimits,
 };
 
-use super::{Grave, Job, Model, Rule, invalid, saved::Item};
+use super::{Grave, Job, Model, Rule, invalid, own_queues::Effect, saved::Item};
 
 impl Model {
     fn is_past_retention(&self) -> impl Iterator<Item = (usize, &Job)> {
@@ -115,13 +115,18 @@ impl Model {
         let Some((_, state)) = self.known(id) else {
             return Err(Rejection::JobNotFound { job: id.clone() });
         };
-        if state != JobState::Failed {
+        if !self.may_discard(state) {
             return Err(Rejection::WrongState { job: id.clone(), state });
         }
-        match self.position_of(id) {
-            None => Ok(CommandReply::Discarded { once: CallEffect::Duplicate, count: 0 }),
-            Some(_) => self.discard_all(vec![id.clone()]),
-        }
+        let Some(at) = self.position_of(id) else {
+            self.erase_result(id, "tombstone's result erased");
+            return Ok(CommandReply::Discarded { once: CallEffect::Duplicate, count: 0 });
+        };
+
+        self.check_result_is_unneeded(at)?;
+        self.encounter_if(self.jobs[at].purge.is_some(), "purged met by discard");
+        self.clear(at);
+        self.discard_all(vec![id.clone()])
     }
 
     pub(super) fn discard_some(
@@ -136,6 +141,7 @@ impl Model {
             .jobs
             .iter()
             .filter(|job| job.new.queue == discard.queue && job.state_seen() == JobState::Failed);
+        let failed = failed.filter(|job| !self.is_left_to_others(job, Effect::End));
         let mut dependencies = 0;
         let failed = failed.take_while(|job| {
             dependencies += job.new.depends_on.len();
@@ -152,7 +158,12 @@ impl Model {
         }
         self.rev += u64::from(count > 0);
         for id in ids {
-            self.lay_to_rest(self.position_of(&id).unwrap());
+            let at = self.position_of(&id).unwrap();
+            if self.version >= 10 {
+                self.erase(at);
+            } else {
+                self.lay_to_rest(at);
+            }
         }
         Ok(CommandReply::Discarded { once: CallEffect::First, count })
     }

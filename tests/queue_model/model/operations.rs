@@ -21,6 +21,7 @@ impl Model {
             }
             return Ok(again(memory.answer.clone()));
         }
+        self.check_operator(action)?;
         if let Some(expected) = precondition {
             self.check_precondition(action, expected)?;
         }
@@ -30,10 +31,14 @@ impl Model {
             | Action::RetryFrom { .. }
             | Action::RetryOnly { .. }
             | Action::RetryIgnoringDependencies(_) => 2,
-            Action::ConfigureQueue(_) => 1 + self.limits.memory_max / 10,
-            Action::SetSchedule(_) if self.version >= 10 => 1 + self.limits.memory_max / 10,
             _ => 1,
         };
+        let leaves_reserve = match action {
+            Action::ConfigureQueue(_) => true,
+            Action::SetSchedule(_) => self.version >= 10,
+            _ => self.operator_reach.is_some(),
+        };
+        let needed = needed + if leaves_reserve { self.limits.memory_max / 10 } else { 0 };
         let held: u64 = self.memories.iter().map(|memory| weight(&memory.answer)).sum();
         if held + needed > self.limits.memory_max {
             self.encounter("full memory of operations");
@@ -43,7 +48,18 @@ impl Model {
                 retry_after_ms: oldest.map_or(1, |until| until.saturating_sub(self.clock).max(1)),
             });
         }
-        let reply = match action {
+        let reply = self.act(action)?;
+        self.memories.push(Memory {
+            request_id: request_id.clone(),
+            action: action.clone(),
+            answer: reply.clone(),
+            until: self.clock + self.limits.memory_ms,
+        });
+        Ok(reply)
+    }
+
+    fn act(&mut self, action: &Action) -> Result<CommandReply, Rejection> {
+        match action {
             Action::RetryJob(job) => self.retry_job(job, Dependencies::Await),
             Action::RetryIgnoringDependencies(job) => self.retry_job(job, Dependencies::Ignore),
             Action::RetryFrom { job, from, dependencies } => {
@@ -54,7 +70,7 @@ impl Model {
             }
             Action::MoveBack { job, by } => self.move_back(job, by.as_ref()),
             Action::RetryJobs(retry) => self.retry_jobs(retry),
-            Action::SetQueue(set) => self.set_queue(&set.clone().into()),
+            Action::SetQueue(set) => self.set_queue(&set.clone().into(), None),
             Action::PauseQueue { queue, is_paused } => self.pause(queue, *is_paused),
             Action::CreateProvisionalQueue(queue) => Ok(self.create_provisional(queue)),
             Action::PurgeQueue(queue) => self.purge(queue),
@@ -65,9 +81,13 @@ impl Model {
             Action::SetRetention(set) => self.set_retention(*set),
             Action::BoundDeadLetters(bound) => self.bound_letters(bound),
             Action::PlaceQueue { set, placement } => {
-                self.set_queue(&ConfigureQueue { placement: *placement, ..set.clone().into() })
+                let configure = ConfigureQueue { placement: *placement, ..set.clone().into() };
+                self.set_queue(&configure, None)
             }
-            Action::ConfigureQueue(it) => self.set_queue(it),
+            Action::ConfigureQueue(it) => self.set_queue(it, None),
+            Action::ConfigureQueueWithPeriod(it, ms) => self.set_queue(it, Some(*ms)),
+            Action::PauseQueueFor { queue, ms } => self.pause_queue_for(queue, *ms),
+            Action::EraseArchived(erase) => Ok(self.erase_archived(erase)),
             Action::PauseShare { queue, share, ms } => {
                 self.pause_share((queue.clone(), share.clone()), *ms)
             }
@@ -86,14 +106,7 @@ impl Model {
             Action::NoteTokenUse { secret, is_exposed } => {
                 Ok(self.note_token_use(secret, *is_exposed))
             }
-        }?;
-        self.memories.push(Memory {
-            request_id: request_id.clone(),
-            action: action.clone(),
-            answer: reply.clone(),
-            until: self.clock + self.limits.memory_ms,
-        });
-        Ok(reply)
+        }
     }
 
     pub(super) fn one_memory_gone(&mut self) -> bool {
@@ -117,6 +130,7 @@ fn is_same(one: &Action, other: &Action, version: u32) -> bool {
             Action::PauseSchedule { schedule: other, is_paused, .. },
         ) if version >= 5 => (one, pauses) == (other, is_paused),
         (Action::OnJobs(one), Action::OnJobs(other)) => one.asked == other.asked,
+        (Action::EraseArchived(one), Action::EraseArchived(other)) => one.asked == other.asked,
         _ => one == other,
     }
 }

@@ -17,7 +17,7 @@ pub(super) enum Contents {
         last_token: Option<u64>,
         edited_at: Vec<u64>,
     },
-    Queue(QueueSettings, Placement, ShareLimits, RetryPolicy),
+    Queue(QueueSettings, Option<u64>, Placement, ShareLimits, RetryPolicy),
     Schedule(Recurrence, Box<NewJob>, Conditions, MissedRunPolicy, OverlapPolicy),
 }
 
@@ -46,7 +46,8 @@ impl Model {
                 let queue = self.existing(name).ok()?;
                 let settings = QueueSettings { is_paused: false, ..queue.settings.clone() };
                 let policy = queue.retry_policy.clone();
-                Contents::Queue(settings, queue.placement, queue.share_limits, policy)
+                let period_ms = queue.throttle.period_ms;
+                Contents::Queue(settings, period_ms, queue.placement, queue.share_limits, policy)
             }
             RecordName::Schedule(name) => {
                 let it = self.schedules.iter().find(|it| it.name == *name)?.clone();

@@ -7,17 +7,18 @@ use queue::{
     QueuePrecondition, QueueSettings, Rejection, RetryPolicy, ShareLimits, WorkType,
 };
 
-use super::{Job, Model, Rule, invalid};
+use super::{Job, Model, Rule, invalid, throttles::Throttle, windows::Window};
 
 pub(crate) struct Queue {
     pub(crate) name: QueueName,
     /// Else it was deleted, and some jobs of it are left.
     pub(crate) exists: bool,
     pub(crate) settings: QueueSettings,
-    /// (when it ends, how many grants it has seen)
+    /// Before version 10: (when it ends, how many grants it has seen)
     pub(crate) window: Option<(u64, u32)>,
     /// The first token of that second, from version 7 on.
-    window_from: Option<u64>,
+    pub(super) window_from: Option<u64>,
+    pub(super) throttle: Throttle,
     pub(crate) placement: Placement,
     pub(crate) share_limits: ShareLimits,
     pub(crate) retry_policy: RetryPolicy,
@@ -29,10 +30,12 @@ pub(crate) struct Queue {
 const COUNT_MAX: u64 = (1 << 53) - 1;
 
 impl Queue {
-    pub(super) fn is_window_full(&self) -> bool {
-        match (self.settings.rate_per_second, self.window) {
-            (Some(rate), Some((_, granted))) => granted >= rate,
-            _ => false,
+    /// Until when its rate lets nothing start.
+    pub(super) fn full_until(&self) -> Option<u64> {
+        let rate = self.rate()?;
+        match self.window {
+            Some((ends_at, granted)) => (granted >= rate.amount).then_some(ends_at),
+            None => self.throttle.window.full_until(rate),
         }
     }
 }
@@ -43,7 +46,7 @@ impl Model {
         self.queues.iter().find(|queue| queue.name == *name)
     }
 
-    fn record_mut(&mut self, name: &QueueName) -> &mut Queue {
+    pub(super) fn record_mut(&mut self, name: &QueueName) -> &mut Queue {
         self.queues.iter_mut().find(|queue| queue.name == *name).unwrap()
     }
 
@@ -71,6 +74,7 @@ impl Model {
             settings: QueueSettings::default(),
             window: None,
             window_from: None,
+            throttle: Throttle::default(),
             placement: Placement::default(),
             share_limits: ShareLimits::default(),
             retry_policy: RetryPolicy::default(),
@@ -163,13 +167,17 @@ impl Model {
     pub(super) fn is_open(&self, name: &QueueName) -> bool {
         let Some(queue) = self.record(name) else { return true };
         let leased = self.jobs.iter().filter(|job| job.new.queue == *name && job.is_leased());
-        !queue.settings.is_paused
+        !queue.is_paused()
             && queue.settings.max_leased.is_none_or(|limit| (leased.count() as u64) < limit)
-            && !queue.is_window_full()
+            && queue.full_until().is_none()
             && !self.awaits_lower_limit(name)
     }
 
-    pub(super) fn count_grant(&mut self, name: &QueueName) {
+    pub(super) fn count_grant(&mut self, at: usize) {
+        if self.version >= 10 {
+            return self.count_in_queue(at);
+        }
+        let name = &self.jobs[at].new.queue.clone();
         let (clock, token) = (self.clock, (self.version >= 7).then_some(self.rev));
         let queue = self.record_mut(name);
         if queue.settings.rate_per_second.is_some() {
@@ -185,7 +193,11 @@ impl Model {
     }
 
     /// Only the second that counted a grant gets it back.
-    pub(super) fn refund_queue(&mut self, name: &QueueName, token: u64) {
+    pub(super) fn refund_queue(&mut self, at: usize, token: u64) {
+        if self.version >= 10 {
+            return self.refund_in_queue(at, token);
+        }
+        let name = &self.jobs[at].new.queue.clone();
         let queue = self.record(name).unwrap();
         let Some((ends_at, granted)) = queue.window else { return };
         if queue.window_from.is_some_and(|first| first <= token)
@@ -198,10 +210,13 @@ impl Model {
         }
     }
 
-    /// Of the full ones: (when it ends, whose)
+    /// Of the full ones and the timed pauses: (when it ends, whose)
     pub(super) fn next_window_over(&self) -> Option<(u64, QueueName)> {
-        let full = self.queues.iter().filter(|queue| queue.is_window_full());
-        full.map(|queue| (queue.window.unwrap().0, queue.name.clone())).min()
+        let first_end = |queue: &Queue| {
+            let ends = queue.full_until().into_iter().chain(queue.throttle.paused_until);
+            Some((ends.min()?, queue.name.clone()))
+        };
+        self.queues.iter().filter_map(first_end).min()
     }
 
     pub(super) fn one_window_over(&mut self) -> bool {
@@ -209,7 +224,11 @@ impl Model {
         if ends_at > self.clock {
             return false;
         }
-        self.alter(&queue, |queue| queue.window = None);
+        let now = self.clock;
+        self.alter(&queue, |queue| {
+            queue.window = None;
+            queue.pass_time(now);
+        });
         true
     }
 
@@ -235,7 +254,7 @@ impl Model {
         }
     }
 
-    fn alter(&mut self, name: &QueueName, edit: impl FnOnce(&mut Queue)) {
+    pub(super) fn alter(&mut self, name: &QueueName, edit: impl FnOnce(&mut Queue)) {
         let (was_open, held_back) = (self.is_open(name), self.held_back_in(name));
         let had_limit = self.share_limits(name).max_leased;
         edit(self.record_mut(name));
@@ -264,9 +283,29 @@ impl Model {
         Ok(notes)
     }
 
+    fn check_ranges(
+        &self,
+        configure: &ConfigureQueue,
+        period_ms: Option<u64>,
+    ) -> Result<(), Rejection> {
+        let ConfigureQueue { set, placement, shares, .. } = configure;
+        in_range("max_jobs", set.max_jobs, 1, COUNT_MAX)?;
+        in_range("max_bytes", set.max_bytes, 1, COUNT_MAX)?;
+        in_range("default_lease_ms", set.default_lease_ms, 100, 43_200_000)?;
+        in_range("max_attempts", set.max_attempts, 1, 1000)?;
+        in_range("max_leased", set.max_leased, 1, COUNT_MAX)?;
+        in_range("rate_per_second", set.rate_per_second, 1, self.rate_max())?;
+        in_range("rate_period_ms", period_ms.map_or(Patch::Keep, Patch::Set), 100, 86_400_000)?;
+        in_range("reserve_after_ms", placement.reserve_after_ms, 0, 43_200_000)?;
+        in_range("share_max_leased", shares.max_leased, 1, COUNT_MAX)?;
+        in_range("share_rate", shares.rate, 1, self.rate_max())?;
+        in_range("share_rate_period_ms", shares.period_ms, 100, 86_400_000)
+    }
+
     pub(super) fn set_queue(
         &mut self,
         configure: &ConfigureQueue,
+        period_ms: Option<u64>,
     ) -> Result<CommandReply, Rejection> {
         let ConfigureQueue { set, placement: set_placement, shares, only_if, .. } = configure;
         if *only_if == Some(QueuePrecondition::Exists) {
@@ -276,16 +315,7 @@ impl Model {
             self.encounter("queue that exists left alone");
             return Ok(CommandReply::QueueSet { once: CallEffect::First, is_new: false });
         }
-        in_range("max_jobs", set.max_jobs, 1, COUNT_MAX)?;
-        in_range("max_bytes", set.max_bytes, 1, COUNT_MAX)?;
-        in_range("default_lease_ms", set.default_lease_ms, 100, 43_200_000)?;
-        in_range("max_attempts", set.max_attempts, 1, 1000)?;
-        in_range("max_leased", set.max_leased, 1, COUNT_MAX)?;
-        in_range("rate_per_second", set.rate_per_second, 1, 1_000_000)?;
-        in_range("reserve_after_ms", set_placement.reserve_after_ms, 0, 43_200_000)?;
-        in_range("share_max_leased", shares.max_leased, 1, COUNT_MAX)?;
-        in_range("share_rate", shares.rate, 1, 1_000_000)?;
-        in_range("share_rate_period_ms", shares.period_ms, 100, 86_400_000)?;
+        self.check_ranges(configure, period_ms)?;
         let policy = self.policy_after(set, &configure.retries)?;
         let notes = self.notes_after(configure)?;
         let mut is_other = policy != self.policy(&set.queue)
@@ -315,8 +345,15 @@ impl Model {
             rate: patched(shares.rate, had_limits.rate),
             period_ms: patched(shares.period_ms, had_limits.period_ms),
         };
+        let had_period_ms = self.record(&set.queue).unwrap().throttle.period_ms;
+        let period_ms = match set.rate_per_second {
+            Patch::Keep => had_period_ms,
+            Patch::Clear => None,
+            Patch::Set(_) => period_ms.filter(|ms| *ms != 1_000),
+        };
         if is_new
             || is_other
+            || period_ms != had_period_ms
             || after != before
             || placement != was_placed
             || share_limits != had_limits
@@ -326,17 +363,24 @@ impl Model {
         let is_other_rate = after.rate_per_second != before.rate_per_second;
         let keeps_count =
             after.rate_per_second.is_some() && self.follows(Rule::QueueRateKeepsCount);
-        let has_count = self.record(&set.queue).unwrap().window.is_some();
+        let record = self.record(&set.queue).unwrap();
+        let has_count = record.window.is_some() || !record.throttle.window.is_empty();
+        self.encounter_if(period_ms != had_period_ms && has_count, "queue gets another period");
         self.encounter_if(
             is_other_rate && keeps_count && has_count,
             "changed rate keeps its count",
         );
         let changes_before = self.changes.len();
+        let now = self.clock;
         self.alter(&set.queue, |queue| {
+            queue.pass_time(now);
             if is_other_rate && !keeps_count {
                 queue.window = None;
+                queue.throttle.window = Window::default();
             }
             queue.settings = after;
+            queue.throttle.period_ms = period_ms;
+            queue.pass_time(now);
             queue.placement = placement;
             queue.share_limits = share_limits;
             (queue.retry_policy, queue.notes) = (policy, notes);
@@ -355,10 +399,24 @@ impl Model {
         name: &QueueName,
         pauses: bool,
     ) -> Result<CommandReply, Rejection> {
-        if self.existing(name)?.settings.is_paused != pauses {
+        let queue = self.existing(name)?;
+        let resumes = !pauses && !self.ignores(Rule::ResumeEndsWaits);
+        let ends_pause = resumes && queue.throttle.paused_until.is_some();
+        let ends_wait = resumes && queue.throttle.window.awaited.is_some();
+        if queue.settings.is_paused != pauses || ends_pause {
             self.rev += 1;
         }
-        self.alter(name, |queue| queue.settings.is_paused = pauses);
+        self.encounter_all(&[
+            (ends_pause, "resume ends a timed pause"),
+            (ends_wait, "resume ends the wait for a cost"),
+        ]);
+
+        self.alter(name, |queue| {
+            queue.settings.is_paused = pauses;
+            if resumes {
+                queue.throttle.resume();
+            }
+        });
         Ok(CommandReply::QueueSet { once: CallEffect::First, is_new: false })
     }
 
@@ -377,6 +435,7 @@ impl Model {
         queue.exists = false;
         queue.settings = QueueSettings::default();
         queue.window = None;
+        queue.throttle = Throttle::default();
         queue.placement = Placement::default();
         let had_limits = std::mem::take(&mut queue.share_limits);
         queue.retry_policy = RetryPolicy::default();

@@ -1,11 +1,16 @@
-//! The periods of shares. From version 7 on, a changed rate applies to them at once, and unstarted jobs don't count.
+//! The periods of shares. From version 7 on, a changed rate applies to them at once, and unstarted jobs don't count. From
+//! version 10 on, a period only sums up a sliding window.
 
-use queue::QueueName;
+use queue::{QueueName, Rate};
 
-use super::{Model, Rule, share_limits::Share};
+use super::{
+    Model, Rule,
+    share_limits::Share,
+    windows::{Start, Window},
+};
 
 /// A period of a share's rate limit.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(super) struct Period {
     pub(super) ends_at: u64,
     /// The queue's rate when the period began or was last updated.
@@ -13,9 +18,20 @@ pub(super) struct Period {
     starts: u32,
     /// Its start, and the first token that can be refunded. Version 6 records neither.
     began: Option<(u64, u64)>,
+    /// Empty before version 10.
+    pub(super) window: Window,
 }
 
 impl Period {
+    /// The period that lasts until a window opens, or else until it is empty.
+    fn summing_up(window: Window, rate: Rate) -> Option<Self> {
+        let (ends_at, starts) = match window.full_until(rate) {
+            Some(until) => (until, rate.amount),
+            None => (window.ends_at(rate)?, rate.amount - window.left(rate)),
+        };
+        Some(Self { ends_at, rate: rate.amount, starts, began: None, window })
+    }
+
     pub(super) fn is_spent(&self) -> bool {
         self.starts >= self.rate
     }
@@ -26,16 +42,28 @@ impl Period {
 }
 
 impl Model {
+    pub(super) fn share_rate(&self, share: &Share) -> Option<Rate> {
+        let limits = self.share_limits(&share.0);
+        Some(Rate { amount: limits.rate?, period_ms: limits.period_ms.unwrap_or(1_000) })
+    }
+
     /// The period under the queue's present rate, unless it is over then.
     fn updated(&self, share: &Share, mut period: Period) -> Option<Period> {
         if self.follows(Rule::RatesApplyAtOnce) {
-            let limits = self.share_limits(&share.0);
-            let (rate, ms) = (limits.rate?, limits.period_ms.unwrap_or(1_000));
-            if period.began.is_none() {
+            let limit = self.share_rate(share)?;
+            let Rate { amount: rate, period_ms: ms } = limit;
+            if period.began.is_none() && period.window.is_empty() {
                 period.starts =
                     rate.saturating_sub(period.rate.saturating_sub(period.starts)).max(1);
                 period.began =
                     Some((period.ends_at.saturating_sub(ms).min(self.clock), self.rev + 1));
+            }
+            if self.version >= 10 {
+                let converted = |(at, token)| Start { at, token, cost: period.starts };
+                let mut window =
+                    period.began.map(converted).map_or(period.window, Window::beginning_with);
+                window.slide(limit, self.clock);
+                return Period::summing_up(window, limit);
             }
             (period.rate, period.ends_at) = (rate, period.began?.0 + ms);
         }
@@ -43,19 +71,64 @@ impl Model {
     }
 
     pub(super) fn current_period(&self, share: &Share) -> Option<Period> {
-        self.updated(share, *self.periods.get(share)?)
+        self.updated(share, self.periods.get(share)?.clone())
     }
 
     fn set_period(&mut self, share: &Share, period: Option<Period>) {
         self.set_times(share, period, self.pauses.get(share).copied());
     }
 
+    /// A job's share, with its rate and its present window.
+    fn window_of_share(&self, at: usize) -> Option<(Share, Rate, Window)> {
+        let share = self.jobs[at].share()?;
+        let rate = self.share_rate(&share)?;
+        let window = self.current_period(&share).map(|period| period.window).unwrap_or_default();
+        Some((share, rate, window))
+    }
+
+    pub(super) fn share_awaits_cost(&mut self, at: usize) -> bool {
+        let Some((share, rate, mut window)) = self.window_of_share(at) else { return false };
+        let cost = self.cost_of(at);
+        let waits = !window.fits(rate, cost) && !self.ignores(Rule::SharesAwaitCosts);
+        if waits {
+            self.encounter("share awaits a cost");
+            window.awaited = Some(cost);
+        }
+        self.set_period(&share, Period::summing_up(window, rate));
+        waits
+    }
+
+    fn count_in_share(&mut self, at: usize) {
+        let Some((share, rate, window)) = self.window_of_share(at) else { return };
+        let start = Start { at: self.clock, token: self.rev + 1, cost: self.cost_of(at) };
+        let window = self.with_start(window, rate, start);
+        self.periods.insert(share, Period::summing_up(window, rate).unwrap());
+    }
+
+    fn refund_in_share(&mut self, at: usize, token: u64) {
+        let Some((share, rate, mut window)) = self.window_of_share(at) else { return };
+        let cost = self.cost_of(at);
+        let token =
+            if self.follows(Rule::OnlyChargedPeriodsAreRefunded) { token } else { u64::MAX };
+        let is_refunded = window.refund(token, cost);
+        self.encounter_all(&[
+            (!is_refunded && !window.is_empty(), "no refund to a later period"),
+            (is_refunded && !window.is_empty(), "share's rate refunded"),
+            (is_refunded && window.is_empty(), "refund ends a period"),
+            (is_refunded && cost > 1, "cost refunded to a share"),
+        ]);
+        self.set_period(&share, Period::summing_up(window, rate));
+    }
+
     /// Counts a job that is about to be granted. A period begins with its first start.
     pub(super) fn count_start(&mut self, at: usize) {
+        if self.version >= 10 {
+            return self.count_in_share(at);
+        }
         let Some(share) = self.jobs[at].share() else { return };
         let limits = self.share_limits(&share.0);
         if let Some(period) = self.current_period(&share) {
-            self.periods.insert(share, Period { starts: period.starts + 1, ..period });
+            self.periods.insert(share, Period { starts: period.starts + 1, ..period.clone() });
             self.encounter_all(&[
                 (limits.rate.is_none(), "start in a period whose rate was removed"),
                 (
@@ -66,7 +139,10 @@ impl Model {
         } else if let Some(rate) = limits.rate {
             let ends_at = self.clock + limits.period_ms.unwrap_or(1_000);
             let began = (self.version >= 7).then_some((self.clock, self.rev + 1));
-            self.periods.insert(share, Period { ends_at, rate, starts: 1, began });
+            self.periods.insert(
+                share,
+                Period { ends_at, rate, starts: 1, began, window: Window::default() },
+            );
         }
     }
 
@@ -76,7 +152,10 @@ impl Model {
         else {
             return;
         };
-        let Some(period) = self.periods.get(&share).copied() else { return };
+        if self.version >= 10 {
+            return self.refund_in_share(at, token);
+        }
+        let Some(period) = self.periods.get(&share).cloned() else { return };
         if period.began.is_none_or(|began| token < began.1)
             && self.follows(Rule::OnlyChargedPeriodsAreRefunded)
         {
@@ -132,11 +211,14 @@ impl Model {
         let Some(share) = next else { return true };
         let (before, after) = (self.periods.get(&share), self.current_period(&share));
         let (was_spent, is_spent) =
-            (before.is_some_and(Period::is_spent), after.is_some_and(|it| it.is_spent()));
+            (before.is_some_and(Period::is_spent), after.as_ref().is_some_and(Period::is_spent));
         self.encounter_all(&[
-            (before.is_some_and(|it| it.began.is_none()), "period of version 6 converted"),
             (
-                before.zip(after).is_some_and(|(it, after)| it.ends_at != after.ends_at),
+                before.is_some_and(|it| it.began.is_none() && it.window.is_empty()),
+                "period of version 6 converted",
+            ),
+            (
+                before.zip(after.as_ref()).is_some_and(|(it, after)| it.ends_at != after.ends_at),
                 "period gets another length",
             ),
             (was_spent && !is_spent, "changed rate opens a share"),

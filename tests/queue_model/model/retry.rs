@@ -4,7 +4,9 @@ use queue::{
     CallEffect, CommandReply, Dependencies, JobId, JobState, Rejection, RetryJobs, SavedRefusal,
 };
 
-use super::{Job, Marks, Model, Rule, invalid, leased, saved::Item, waits::FOREVER_MS};
+use super::{
+    Job, Marks, Model, Rule, invalid, leased, own_queues::Effect, saved::Item, waits::FOREVER_MS,
+};
 
 impl Model {
     pub(super) fn retry_job(
@@ -107,7 +109,7 @@ impl Model {
             if self.family_refusal(job).is_some() && !self.ignores(Rule::BulkRetriesSkipChildren) {
                 continue;
             }
-            if self.could_undo_compensation(job) {
+            if self.could_undo_compensation(job) || self.is_left_to_others(job, Effect::Restart) {
                 continue;
             }
             if self.follows(Rule::BulkRetriesSkip) && self.gone_dependency(job).is_some() {

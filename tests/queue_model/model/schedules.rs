@@ -9,6 +9,8 @@ use queue::{
 
 use super::{Model, Rule, conditions::unfit, invalid};
 
+pub(super) const OTHER_QUEUE: &str = "differs from that of the existing schedule with this name. Choose another name, or delete that schedule first";
+
 impl Model {
     fn index_of_schedule(&self, name: &ScheduleName) -> Result<usize, Rejection> {
         let index = self.schedules.iter().position(|schedule| schedule.name == *name);
@@ -31,12 +33,12 @@ impl Model {
         if set.job.priority > 100 {
             return Err(invalid(0, "priority", "must be 0 to 100"));
         }
+        self.check_cost(0, &set.job, &set.conditions)?;
         let is_moved = self
             .index_of_schedule(&set.schedule)
             .is_ok_and(|index| self.schedules[index].job.queue != set.job.queue);
         if is_moved && self.follows_10(Rule::SchedulesKeepTheirQueue) {
-            let reason = "differs from that of the existing schedule with this name. Choose another name, or delete that schedule first";
-            return Err(invalid(0, "queue", reason));
+            return Err(invalid(0, "queue", OTHER_QUEUE));
         }
         let before =
             self.index_of_schedule(&set.schedule).ok().map(|index| self.schedules.remove(index));

@@ -12,7 +12,7 @@ use super::{Job, Model, Rule, leased, queues::in_range, rates::Period};
 /// A share with its queue.
 pub(super) type Share = (QueueName, ShareName);
 
-const DAY_MS: u64 = 86_400_000;
+pub(super) const DAY_MS: u64 = 86_400_000;
 
 impl Job {
     pub(super) fn share(&self) -> Option<Share> {
@@ -60,10 +60,12 @@ impl Model {
         let share = || key.1.clone();
         let pause = self.pauses.get(&key).copied().map(ClockMs);
         let period = self.spent_until(&key).map(ClockMs);
+        let counted = self.periods.get(&key).zip(self.share_rate(&key));
+        let needed = counted.map_or(1, |(period, rate)| period.window.needed(rate));
         let obstacles = [
             pause.map(|until| WaitReason::SharePaused { share: share(), until }),
             self.reached_limit(&key).map(|limit| WaitReason::ShareLeases { share: share(), limit }),
-            period.map(|until| WaitReason::ShareRate { share: share(), until }),
+            period.map(|until| WaitReason::ShareRate { share: share(), needed, until }),
         ];
         obstacles.into_iter().flatten().collect()
     }

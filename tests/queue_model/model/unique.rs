@@ -7,7 +7,7 @@ use queue::{
     QueueName, Rejection,
 };
 
-use super::{Job, Model, Rule, invalid};
+use super::{Job, Model, Rule, invalid, windows::COST_TAG};
 
 /// The modes of a list of jobs. It may be shorter than the list.
 pub(super) type Modes = [Option<OnDuplicate>];
@@ -191,7 +191,13 @@ impl Model {
         };
         if replaces {
             let (payload, delay) = (Some(new.payload.clone()), Some(new.delay));
-            let change = JobChange { payload, delay, ..JobChange::default() };
+            let mut change = JobChange { payload, delay, ..JobChange::default() };
+            if self.follows_10(Rule::ReplaceBringsItsCost) {
+                let cost = new.tags.get(COST_TAG);
+                let is_other = cost != self.jobs[at].new.tags.get(COST_TAG);
+                self.encounter_if(is_other, "replace changes a cost");
+                change.tags.insert(COST_TAG.into(), cost.cloned());
+            }
             self.make_change_and(at, &change, None, false, |job| job.not_before = not_before);
             self.extend_age(at);
         }

@@ -92,7 +92,7 @@ impl Model {
 
     fn is_paused(&self, job: &Job) -> bool {
         let by_share = job.share().is_some_and(|share| self.pauses.contains_key(&share));
-        self.settings(&job.new.queue).is_paused || by_share && !self.ignores(Rule::FilterByPause)
+        self.is_queue_paused(&job.new.queue) || by_share && !self.ignores(Rule::FilterByPause)
     }
 
     pub(crate) fn view(&self, job: &Job) -> JobView {
@@ -175,7 +175,7 @@ impl Model {
 
     fn totals_of(&self, name: &QueueName) -> QueueTotals {
         let mut totals =
-            QueueTotals { is_paused: self.settings(name).is_paused, ..QueueTotals::default() };
+            QueueTotals { is_paused: self.is_queue_paused(name), ..QueueTotals::default() };
         for job in self.jobs.iter().filter(|job| job.new.queue == *name) {
             *totals.by_status.entry(job.state_seen()).or_default() += 1;
             totals.unfinished += u64::from(job.is_unfinished());
@@ -194,9 +194,10 @@ impl Model {
             matches!(self.jobs[*at].state_seen(), JobState::Claimed | JobState::Running)
         };
         let (mut started, mut is_any_waiting) = (Vec::new(), false);
-        for at in of_queue().filter(|at| !settings.is_paused && self.is_ready(*at)) {
+        let most = self.starts_per_second(name);
+        for at in of_queue().filter(|at| !self.is_queue_paused(name) && self.is_ready(*at)) {
             let share = self.jobs[at].share();
-            let mut fits = settings.rate_per_second.is_none_or(|it| started.len() < it as usize);
+            let mut fits = most.is_none_or(|most| started.len() < most);
             if limits.max_leased.is_none() && limits.rate.is_none() {
                 // What is left of a period doesn't count once its rate was removed.
                 if !self.has_open_share(at) && !self.ignores(Rule::DemandOmitsPausedShares) {
@@ -208,7 +209,7 @@ impl Model {
                 }
                 let before = started.iter().filter(|other| **other == share).count() as u64;
                 // In version 6, a period lasts until an entry applies its end.
-                let stored = self.periods.get(key).copied();
+                let stored = self.periods.get(key).cloned();
                 let period = if self.version < 7 { stored } else { self.current_period(key) };
                 let left = period.map(|it| it.starts_left()).or(limits.rate);
                 fits &= limits.max_leased.is_none_or(|most| self.leases_of(key) + before < most)
@@ -226,10 +227,13 @@ impl Model {
         let can_start = |at: usize| {
             self.jobs[at].new.queue == *name && self.is_ready(at) && self.has_open_share(at)
         };
+        let on_the_wall = |at: u64| WallMs(self.wall + at.saturating_sub(self.clock));
         Some(QueueView {
             is_claimable: self.is_open(name) && (0..self.jobs.len()).any(can_start),
             name: name.clone(),
             settings: queue.settings.clone(),
+            rate_period_ms: queue.throttle.period_ms,
+            paused_until: queue.throttle.paused_until.map(on_the_wall),
             totals: self.totals_of(name),
             bytes: self.bytes_in(name),
             placement: queue.placement,

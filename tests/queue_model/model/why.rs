@@ -1,6 +1,6 @@
 //! Why a job waits, as far as a signal, its queue, its share and its turn are the reason.
 
-use queue::{ClockMs, WaitReason, WallMs};
+use queue::{ClockMs, QueueName, WaitReason, WallMs};
 
 use super::Model;
 
@@ -31,6 +31,8 @@ impl Model {
                 WaitReason::ShareLeases { .. } => self.encounter("why: share_max_leased"),
                 WaitReason::ShareRate { .. } => self.encounter("why: share_rate"),
                 WaitReason::SharePaused { .. } => self.encounter("why: share_paused"),
+                WaitReason::PausedUntil { .. } => self.encounter("why: timed pause"),
+                WaitReason::Rate { needed: 2.., .. } => self.encounter("why: awaited cost"),
                 WaitReason::Signal { .. } => self.encounter("why: signal"),
                 WaitReason::Children { .. } => self.encounter("why: children"),
                 _ => {}
@@ -44,13 +46,14 @@ impl Model {
         let settings = &queue.settings;
         let leased = self.unfinished_in(&queue.name).filter(|job| job.is_leased()).count() as u64;
         let is_full = settings.max_leased.is_some_and(|limit| leased >= limit);
-        let spent = settings.rate_per_second.zip(queue.window).filter(|_| queue.is_window_full());
         let obstacles = [
             settings.is_paused.then_some(WaitReason::Paused),
+            queue.throttle.paused_until.map(|at| WaitReason::PausedUntil { until: ClockMs(at) }),
             is_full.then_some(WaitReason::Leases { leased }),
-            spent.map(|(per_second, window)| WaitReason::Rate {
-                per_second,
-                until: ClockMs(window.0),
+            queue.rate().zip(queue.full_until()).map(|(rate, until)| WaitReason::Rate {
+                rate,
+                needed: queue.throttle.window.needed(rate),
+                until: ClockMs(until),
             }),
         ];
         obstacles.into_iter().flatten().collect()
@@ -61,12 +64,15 @@ impl Model {
         if let Some(worker) = self.worker_kept_free_for(at) {
             return Some(WaitReason::Reserved { worker: worker.clone() });
         }
-        let can_start = |other: &usize| {
-            self.jobs[*other].new.queue == self.jobs[at].new.queue
-                && self.is_ready(*other)
-                && self.has_open_share(*other)
-        };
-        let next = self.next_of(&(0..self.jobs.len()).filter(can_start).collect::<Vec<_>>())?;
+        let next = self.next_in(&self.jobs[at].new.queue)?;
         (next != at).then(|| WaitReason::Turn { next: self.jobs[next].new.id.clone() })
+    }
+
+    /// The job that a queue would hand out next, if it were open.
+    pub(super) fn next_in(&self, queue: &QueueName) -> Option<usize> {
+        let can_start = |at: &usize| {
+            self.jobs[*at].new.queue == *queue && self.is_ready(*at) && self.has_open_share(*at)
+        };
+        self.next_of(&(0..self.jobs.len()).filter(can_start).collect::<Vec<_>>())
     }
 }

@@ -4,9 +4,25 @@ use queue::{Command, CommandReply, JobId, NewJob, QueueName, Rejection, Restrict
 
 use super::{Model, Rule, invalid};
 
+/// The generator's patterns have a star only at their end.
+pub(super) fn is_among(patterns: &[String], queue: &QueueName) -> bool {
+    patterns.iter().any(|pattern| match pattern.strip_suffix('*') {
+        Some(start) => queue.as_str().starts_with(start),
+        None => queue.as_str() == pattern,
+    })
+}
+
 impl Model {
     pub(super) fn within(&mut self, within: &RestrictedCommand) -> Result<CommandReply, Rejection> {
-        self.reach = Some(within.reach.0.iter().map(ToString::to_string).collect());
+        let patterns = within.reach.0.iter().map(ToString::to_string).collect();
+        if matches!(within.command, Command::Operate(_) | Command::OperateIf(..)) {
+            self.operator_reach = Some(patterns);
+            let result = self.command(&within.command);
+            self.operator_reach = None;
+            return result;
+        }
+
+        self.reach = Some(patterns);
         self.note_jobs_named_by(&within.command);
         let was_hidden =
             matches!(&within.command, Command::Fail(it) if self.is_hidden(&it.holding.job));
@@ -23,13 +39,9 @@ impl Model {
         result
     }
 
-    /// Whether the caller's token is for this queue. The generator's patterns have a star only at their end.
+    /// Whether the caller's token is for this queue.
     pub(super) fn reaches(&self, queue: &QueueName) -> bool {
-        let fits = |pattern: &String| match pattern.strip_suffix('*') {
-            Some(start) => queue.as_str().starts_with(start),
-            None => queue.as_str() == pattern,
-        };
-        self.reach.as_ref().is_none_or(|patterns| patterns.iter().any(fits))
+        self.reach.as_ref().is_none_or(|patterns| is_among(patterns, queue))
     }
 
     /// The queue in which a job is now, or from which it left.
@@ -87,7 +99,9 @@ impl Model {
             Command::CompleteUnique(it) => {
                 ("foreign job met by complete", vec![&it.with.complete.holding.job])
             }
-            Command::PauseShare(it) => ("foreign job met by a pause", vec![&it.holding.job]),
+            Command::PauseShare(it) | Command::PauseQueue(it) => {
+                ("foreign job met by a pause", vec![&it.holding.job])
+            }
             Command::AddTo(it) => ("foreign dependency", it.job.depends_on.iter().collect()),
             Command::SetLease(it) => ("foreign job met by a new lease", vec![&it.holding.job]),
             Command::CancelLate(it) => ("foreign job met by a late cancel", vec![&it.holding.job]),

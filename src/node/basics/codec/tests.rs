@@ -89,18 +89,15 @@ fn names_are_checked_again_as_they_are_read() {
 }
 
 #[test]
-fn only_commands_about_single_jobs_can_be_limited_to_some_queues() {
-    let mut decoded = Vec::new();
+fn commands_of_the_cluster_and_claims_cannot_be_limited_to_some_queues() {
+    let mut refused = Vec::new();
     for (name, command) in one_of_each() {
         let limited = samples::reach().limit(command);
-        if let Ok(read) = decode_command(&encode_command(&limited)) {
-            assert_eq!(read, limited);
-            decoded.push(name);
+        match decode_command(&encode_command(&limited)) {
+            Ok(read) => assert_eq!(read, limited),
+            Err(_) => refused.push(name),
         }
     }
-    let expected = "add start heartbeat complete fail release cancel add_with complete_with \
-                    add_unique complete_unique pause_share \
-         add_to set_lease cancel_late release_with save wait signal \
-                    save_error signal_with wait_with send restart mark_attempt announce add_children proceed";
-    assert_eq!(decoded.join(" "), expected);
+    let expected = "claim worker_down switch take_over claim_with fire make_room within set_shortage evict_rows";
+    assert_eq!(refused.join(" "), expected);
 }

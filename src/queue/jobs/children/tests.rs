@@ -1,6 +1,7 @@
 //! Tests of child sets, one rule at a time. The parent is the job `a` in the queue `default`, and children are in `kids`.
 
 mod cancelled_runs;
+mod erasures;
 mod limits;
 mod older_features;
 mod recovery;

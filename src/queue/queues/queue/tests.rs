@@ -4,8 +4,8 @@ use std::convert::Infallible;
 
 use super::*;
 use crate::{
-    Action, Add, ApplyResult, Cancel, Claim, Command, Complete, JobState, NewJob, Operation,
-    Payload, QueueView, WallMs, WorkType, invariants,
+    Action, Add, ApplyResult, Cancel, Claim, ClockMs, Command, Complete, JobState, NewJob,
+    Operation, Payload, QueueView, WallMs, WorkType, invariants,
     state::tests::{Fixture, held, id_of, job, job_in},
 };
 

@@ -2,6 +2,7 @@
 //! that clients can make grow.
 
 mod children;
+mod rates;
 mod workflows;
 
 use std::{collections::BTreeSet, convert::Infallible, fmt::Debug, str::FromStr};
@@ -646,7 +647,11 @@ fn check(shapes: &[Workload]) {
         let memory = built.max(restarted);
         let written: u64 = records.iter().map(|record| 4 + record.len() as u64).sum();
         // The bound assumes that each queue has all settings and a rate window, and that each paused share has a period.
-        let pauses = state.share_times.values().filter(|it| it.usage.is_none()).count();
+        let pauses = state
+            .share_times
+            .values()
+            .filter(|it| it.usage.is_none() && it.rate_usage.is_empty())
+            .count();
         let settings = (186 * state.queues().len() + 20 * pauses) as u64;
         let fits = memory * 10 <= weight * 13
             && weight * 10 <= memory * 15
