@@ -144,7 +144,7 @@ test("a discard reports skipped jobs and unsearched archives until that is dismi
 
   await press(page, "Discard…");
   await see(page.getByRole("dialog"), "The archive of n2 couldn't be searched");
-  await press(page.getByRole("dialog"), /^Discard \d jobs$/);
+  await press(page.getByRole("dialog"), "Discard 3 jobs");
   const notice = page.locator(".notices p");
   await see(notice, /^3 jobs discarded\. 1 job skipped, because unfinished jobs .* The archive of n2 couldn't be searched/);
   assert.equal(await count("partly"), 1);

@@ -11,7 +11,7 @@ from provider import QUOTA, WINDOW, Provider
 
 import quorate
 
-PROVIDER_PORT = 8790
+PROVIDER_PORT = 8650
 #: How long the queue pauses if the provider doesn't say, s.
 OUTAGE_PAUSE = 5
 CONCURRENCY = 8

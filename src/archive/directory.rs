@@ -180,7 +180,8 @@ pub(super) fn delete(directory: &Path) {
     }
 }
 
-fn aside_of(directory: &Path) -> PathBuf {
+/// Where a damaged archive is kept.
+pub(super) fn aside_of(directory: &Path) -> PathBuf {
     let mut name = directory.as_os_str().to_owned();
     name.push(".damaged");
     name.into()

@@ -9,6 +9,7 @@
 //! deleted, damaged, full or slow. Then the history is shorter, and the node says so and continues.
 
 mod directory;
+mod disabled;
 mod disk;
 mod error;
 mod record;
@@ -19,4 +20,5 @@ mod store;
 mod write_queue;
 mod writer;
 
+pub use disabled::DisabledArchive;
 pub use disk::{DiskArchive, Options};

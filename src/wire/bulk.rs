@@ -432,7 +432,7 @@ pub struct BulkResponse {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped: Option<String>,
     /// How many jobs met the conditions but were refused, for example because a dependency or a queue is gone, or because
-    /// an unfinished job may still read the result of a job to discard. Absent if none.
+    /// an unfinished job still needs a job to discard. Absent if none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skipped: Option<u64>,
     /// The servers whose archives a discard couldn't search. They erase the same jobs as the others, but may have further ones.

@@ -252,7 +252,7 @@ fn help_is_short_and_shows_examples() {
     let user = User::new();
     let help = user.queue(&["-h"]).with_code(0);
     assert!(help.contains("queue add mail") && help.contains("Exit codes"), "{help}");
-    assert!(help.lines().count() <= 98, "{} lines", help.lines().count());
+    assert!(help.lines().count() <= 99, "{} lines", help.lines().count());
     let version = user.queue(&["--version"]).with_code(0);
     assert!(version.starts_with("queue ") && version.contains("log version"), "{version}");
 }

@@ -6,9 +6,30 @@ use crate::{
     history::fill_archive,
 };
 
+/// Lets this many jobs pass through a server's state. The shortest retention is minutes, so a lack of memory evicts them.
+fn use_up_job_numbers(user: &User, count: u32) {
+    let (port, data_dir) = (two_ports(), user.path("data"));
+    let address = format!("127.0.0.1:{port}");
+    let ask = |command: &str| user.queue(&words(&format!("{command} --addr http://{address}")));
+    let file = user.write("jobs.jsonl", &"{\"payload\":1}\n".repeat(count as usize));
+
+    let server = Server::start_at(user, &data_dir, port);
+    ask(&format!("add --file {file}")).with_code(0);
+    ask("cancel --queue default --all").with_code(0);
+    server.terminate();
+
+    let flags = "--node-id n1 --memory-max-bytes 1";
+    let serve = format!("serve --listen {address} --data-dir {} {flags}", data_dir.display());
+    let server = Server::spawn(user, port, &words(&serve));
+    assert!(until(TIMEOUT, || ask("count").stdout.trim() == "0"), "{}", server.log(user));
+    server.terminate();
+    std::fs::remove_dir_all(data_dir.join("archive")).unwrap();
+}
+
 /// A server whose archive has the cancelled jobs `old-1` and so on, and whose state has the cancelled job `new`.
 fn with_archive(count: u32) -> (User, Server) {
     let user = User::new();
+    use_up_job_numbers(&user, count);
     let ids: Vec<String> = (1..=count).map(|number| format!("old-{number}")).collect();
     fill_archive(&user.path("data"), &ids.iter().map(String::as_str).collect::<Vec<_>>());
     let (user, server) = with_server(user);
@@ -63,6 +84,17 @@ fn a_discard_of_any_state_continues_through_the_archive() {
 
     assert_eq!(run(&user, "discard --queue default --state any --all"), "390");
     assert_eq!(run(&user, "list --archived"), "");
+}
+
+#[test]
+fn several_ids_spare_the_earlier_jobs_with_those_ids() {
+    let (user, _server) = with_archive(2);
+    run(&user, "add --id old-1");
+    run(&user, "cancel old-1");
+    run(&user, "add --id old-2");
+
+    assert_eq!(user.queue(&words("discard old-1 old-2 new")).with_code(4), "2");
+    assert_eq!(run(&user, "count --archived --by state"), "pending 1\ncancelled 2");
 }
 
 #[test]

@@ -22,6 +22,12 @@ fn each_change_is_printed_until_the_job_ends() {
     user.queue(&["heartbeat", "j", token, "--progress", "40"]).with_code(0);
     assert_eq!(lines.next().unwrap(), "running, 40");
 
+    user.queue(&["fail", "j", token, "--error", "boom", "--retry-in", "1h"]).with_code(0);
+    assert!(lines.next().unwrap().ends_with("last error: boom"));
+    user.queue(&["change", "j", "--delay", "0s"]).with_code(0);
+    let claimed = user.queue(&["claim", "--worker", "w"]).with_code(0);
+    let token = claimed.split(' ').nth(1).unwrap();
+
     user.queue(&["complete", "j", token]).with_code(0);
     let output = watching.wait_with_output().unwrap();
     assert_eq!((output.status.code(), &output.stdout[..]), (Some(0), &b"j completed\n"[..]));

@@ -234,16 +234,14 @@ async fn a_repeat_with_the_same_request_id_gets_the_same_count_and_erases_no_mor
         let second = site.call(path, request.clone()).await;
         assert_eq!(first.get("duplicate"), None, "{request}");
         assert_eq!(second["duplicate"], true, "{request}");
-        assert_eq!(
-            json!([second["count"], second["next"]]),
-            json!([first["count"], first["next"]])
-        );
-        first
+        assert_eq!(second["count"], first["count"]);
+        // A caller that has lost the first response continues from this one.
+        second
     };
 
     for id in ["bob-old", "bob-new"] {
-        let first = repeat("/work/discard", json!({"work_id": id, "request_id": id})).await;
-        assert_eq!(first["count"], 1, "{id}");
+        let response = repeat("/work/discard", json!({"work_id": id, "request_id": id})).await;
+        assert_eq!(response["count"], 1, "{id}");
     }
 
     let mut after = Value::Null;
@@ -251,11 +249,11 @@ async fn a_repeat_with_the_same_request_id_gets_the_same_count_and_erases_no_mor
     for call in 0..CALLS_MAX {
         let request = json!({"do": "discard", "where": {"share": "ann", "state": FINISHED},
             "limit": 1, "after": after, "request_id": format!("call-{call}")});
-        let first = repeat("/work/bulk", request).await;
-        left -= first["count"].as_u64().unwrap();
+        let response = repeat("/work/bulk", request).await;
+        left -= response["count"].as_u64().unwrap();
         assert_eq!(site.get("/work/count?archived=true").await.json()["count"], left);
 
-        after = first["next"].clone();
+        after = response["next"].clone();
         if left == 0 || after.is_null() {
             break;
         }
@@ -310,6 +308,22 @@ async fn a_result_that_an_unfinished_job_needs_is_not_discarded() {
 
     site.settle("complete", &site.claim().await, json!({})).await;
     assert_eq!(discard(site, "needed").await["count"], 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cancelled_job_is_not_discarded_while_a_dependent_waits_for_its_handler() {
+    let fixture = ArchiveFixture::start().await;
+    let site = &fixture.site;
+    site.add(json!({"work_id": "running"})).await;
+    let work = site.claim().await;
+    site.add(json!({"work_id": "dependent", "depends_on": ["running"]})).await;
+    site.call("/work/cancel", json!({"work_id": "running"})).await;
+    site.refuses("/work/discard", json!({"work_id": "running"}), "work_id").await;
+
+    let report = json!({"work_id": "running", "token": work["token"]});
+    site.send("POST", "/work/release", &[], report.to_string().as_bytes()).await;
+    assert_eq!(site.ended("dependent").await["state"], "failed");
+    assert_eq!(discard(site, "running").await["count"], 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

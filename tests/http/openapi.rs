@@ -261,6 +261,7 @@ async fn the_schemas_of_requests_are_what_the_server_reads() {
             // These fields depend on others.
             match (path.as_str(), name.as_str()) {
                 ("/queues/name", "dead_letters_after") => body["dead_letters_to"] = json!("dead"),
+                ("/queues/name", "rate_period_ms") => body["rate"] = json!(1),
                 ("/queues/name", "max_attempts") => body["max_age_ms"] = Value::Null,
                 ("/work/children", "name") => body["token"] = json!(1),
                 ("/work/children", "items") => body["total"] = json!(1),

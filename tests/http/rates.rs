@@ -332,7 +332,7 @@ async fn why_explains_each_wait_for_a_rate() {
         ),
     ] {
         for (first_cost, second_cost, wait) in
-            [(10, 1, "more can start in "), (6, 7, "its next job costs 7, which fits in ")]
+            [(10, 1, "more can start in "), (6, 7, "a waiting job costs 7, which fits in ")]
         {
             let fixture = Fixture::start(settings.clone()).await;
             fixture.add(&["a"], json!({"cost": first_cost})).await;
@@ -341,6 +341,18 @@ async fn why_explains_each_wait_for_a_rate() {
             let start = format!("{used_up}; {wait}");
             fixture.assert_waits("b", code, [start.as_str(), remedy]).await;
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn why_explains_a_cost_before_a_claim_has_found_it() {
+    for (settings, code) in both_rates(10, "1h").into_iter().zip(["rate", "share_rate"]) {
+        let fixture = Fixture::start(settings).await;
+        fixture.add(&["a", "b"], json!({"cost": 6})).await;
+        fixture.site.call("/work/claim", json!({"node_id": "w", "queues": ["q"]})).await;
+        let why = fixture.site.get("/work/why/b").await.json();
+        let reason = &why["reasons"][0];
+        assert_eq!(reason.get("subcode").unwrap_or(&reason["code"]), code, "{why}");
     }
 }
 

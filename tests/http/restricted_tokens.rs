@@ -262,8 +262,7 @@ async fn each_route_is_forbidden_or_confined() {
 
         for (call, operation) in routes(&site).await {
             let (_, path) = call.split_once(' ').unwrap();
-            let is_confined = call != "DELETE /work/logs/{work_id}"
-                && !FOR_ALL_QUEUES.split(' ').any(|start| path.starts_with(start));
+            let is_confined = !FOR_ALL_QUEUES.split(' ').any(|start| path.starts_with(start));
             assert_eq!(operation["x-restricted-tokens"], is_confined, "{call}");
 
             let wanted = operation["x-scopes"].as_array().unwrap();
@@ -346,6 +345,33 @@ async fn reads_show_the_own_queues_without_their_links_to_others() {
         let reply = client.send(&format!("GET {path}?queue=zebra"), &Value::Null).await;
         reply.failed(403, "forbidden");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn worse_problems_of_other_queues_do_not_hide_the_own_one() {
+    let site = start().await;
+    for queue in ["a", "b", "c", "d", "e", "f"].repeat(2).into_iter().chain(["mail"]) {
+        site.add(json!({"queue": queue})).await;
+        fail_next(&site, queue).await;
+    }
+
+    let client = Client::of_mail(&site).await;
+    let is_shown =
+        || async { client.get("/status").await["headline"] == "1 job of queue mail has failed" };
+    eventually("the status has the own problem", is_shown).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_search_of_errors_does_not_spell_out_a_foreign_dependency() {
+    let site = start().await;
+    site.add(json!({"work_id": "zebra-1", "queue": FOREIGN})).await;
+    site.add(json!({"work_id": "own", "queue": "mail", "depends_on": ["zebra-1"]})).await;
+    site.call("/work/cancel", json!({"work_id": "zebra-1"})).await;
+    site.ended("own").await;
+
+    let client = Client::of_mail(&site).await;
+    assert_eq!(client.get("/work/count?error=dependency").await["count"], 1);
+    assert_eq!(client.get("/work/count?error=zeb").await["count"], 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]

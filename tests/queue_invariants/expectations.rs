@@ -422,7 +422,7 @@ impl Expectations {
             Setting::DeadLetters(after) => queue.dead_letters_after = after,
             Setting::ShareRate(rate) => queue.share.set_rate(rate, now, version),
             Setting::Rate(rate) => {
-                queue.whole.set_rate(rate.map(|rate| (rate, 1000)), now, version)
+                queue.whole.set_rate(rate.map(|rate| (rate, 1000)), now, version);
             }
             Setting::RatePer(rate, ms) => queue.whole.set_rate(Some((rate, ms)), now, version),
             Setting::Paused(is_paused) => {

@@ -110,7 +110,7 @@ pub(crate) fn compare(user: &User, port: u16, steps: &[Step], varying: &Varying)
     let lines = steps.iter().flat_map(|step| {
         let line = step.line.as_str();
         // The archive is written in the background. If the job never arrives, the comparison says so.
-        if line.starts_with("GET /work/get/") && step.answer["archived"] == true {
+        if line.starts_with("GET /work/get/left-") && step.answer["archived"] == true {
             until(TIMEOUT, || {
                 Asked::new(user, port, line).answered(line).answer["archived"] == true
             });

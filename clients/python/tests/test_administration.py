@@ -43,6 +43,7 @@ def test_costs_count_towards_a_rate_with_a_period(client):
 def test_settings_with_a_rate_can_be_set_again(client):
     settings = client.set_queue("copied", rate_per_second=5).settings
     assert client.set_queue("copy", **settings).settings == settings
+    assert client.set_queue("copy", **{**settings, "rate_per_second": 20}).settings["rate_per_second"] == 20
 
 
 def test_a_queue_is_paused_for_a_time(client):
@@ -64,3 +65,14 @@ def test_a_discard_goes_to_the_end_and_names_unsearched_archives(client, monkeyp
     with pytest.raises(quorate.ApiError, match="n3") as raised:
         client.discard_all(share="acme", state="completed")
     assert raised.value.details == {"count": 3, "unsearched": ["n3"]}
+
+
+def test_a_discard_reports_results_that_are_still_needed(client, monkeypatch):
+    async def request(*_):
+        return {"count": 2, "skipped": 1, "next": None}
+
+    monkeypatch.setattr(quorate.AsyncClient, "_request", request)
+    assert client.discard_all(share="acme") == 2
+    with pytest.raises(quorate.ApiError, match="depend") as raised:
+        client.discard_all(share="acme", state="completed")
+    assert raised.value.details == {"count": 2, "skipped": 1}

@@ -701,6 +701,7 @@ export class Client {
     const names = { dryRun: "dry_run", ...(action["do"] === "retry" && { ignoreDependencies: "ignore_dependencies" }) };
     const body = { ...action, where: asWhere(filter), ...toApiFields(options, names, `${String(action["do"])}All`) };
     let [count, after]: [number, unknown] = [0, undefined];
+    let skipped = 0;
     const unsearched = new Set<string>();
     do {
       const response = await this.#call("POST", "/work/bulk", { ...body, after, request_id: newId() });
@@ -710,6 +711,7 @@ export class Client {
         const error = `The queue is full after ${count} jobs: ${response["stopped"]}.`;
         throw new ApiError({ error, code: "queue_full", retryable: true, applied: "unknown", details: { count } });
       }
+      skipped += Number(response["skipped"] ?? 0);
       for (const server of (response["unsearched"] ?? []) as string[]) unsearched.add(server);
       after = response["next"];
     } while (after);
@@ -717,6 +719,11 @@ export class Client {
     if (unsearched.size > 0) {
       const error = `${count} jobs were found, but the archives of ${[...unsearched].join(", ")} couldn't be searched; repeat the call`;
       throw new ApiError({ error, code: "not_ready", retryable: true, applied: "unknown", details: { count, unsearched: [...unsearched] } });
+    }
+    const erasesResults = action["do"] === "discard" && !options.dryRun && [filter.state].flat().includes("completed");
+    if (skipped > 0 && erasesResults) {
+      const error = `${count} jobs were erased, but not ${skipped} that unfinished jobs depend on; repeat the call later`;
+      throw new ApiError({ error, code: "not_ready", retryable: true, applied: "unknown", details: { count, skipped } });
     }
     return count;
   }

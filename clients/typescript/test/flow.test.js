@@ -223,6 +223,13 @@ test("a discard goes to the end, and names the archives that weren't searched", 
   await assert.rejects(discarding, { code: "not_ready", details: { count: 3, unsearched: ["n3"] } });
 });
 
+test("a discard reports results that are still needed", async (context) => {
+  const addresses = await play(context, () => [200, { count: 2, skipped: 1, next: null }]);
+  const client = new Client({ addresses, accessToken: "t" });
+  assert.equal(await client.discardAll({ share: "acme" }), 2);
+  await assert.rejects(client.discardAll({ share: "acme", state: "completed" }), { details: { count: 2, skipped: 1 } });
+});
+
 test("a pause of 0 is none, and a wrong one throws before any call", async () => {
   const added = await client.add(1, { queue: "range", share: "a", leaseMs: HOUR });
   const [job] = await client.claim({ queues: ["range"] });

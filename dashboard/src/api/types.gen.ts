@@ -2,6 +2,7 @@
 
 export type AddRequest = {
   backoff?: Backoff;
+  cost?: number;
   delay_ms?: DurationMs;
   depends_min?: number;
   depends_on?: Array<JobId>;
@@ -575,7 +576,7 @@ export type NodeStatus = {
   summary: string;
   swim?: Swim;
   term: number;
-  token_queues?: Array<string>;
+  token_queues?: Array<QueuePattern>;
   troubles: Array<Trouble>;
   uptime_ms: number;
   version: string;
@@ -674,6 +675,8 @@ export type QueueOperated = {
   status: Done;
 };
 
+export type QueuePattern = string;
+
 export type QueueResponse = {
   by_status: {
   blocked?: number;
@@ -700,9 +703,12 @@ export type QueueResponse = {
   max_leased: number | null;
   oldest_pending_ms: number | null;
   paused: boolean;
+  paused_until_ms?: number;
   private?: boolean;
   queue: QueueName;
+  rate?: number;
   rate_per_second: number | null;
+  rate_period_ms?: number;
   reserve_after_ms?: number;
   rev: Rev;
   share_max_leased?: number;
@@ -951,9 +957,12 @@ export type SetQueueResponse = {
   max_leased: number | null;
   oldest_pending_ms: number | null;
   paused: boolean;
+  paused_until_ms?: number;
   private?: boolean;
   queue: QueueName;
+  rate?: number;
   rate_per_second: number | null;
+  rate_period_ms?: number;
   reserve_after_ms?: number;
   rev: Rev;
   share_max_leased?: number;

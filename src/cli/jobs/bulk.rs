@@ -163,22 +163,27 @@ impl BulkOperation {
         let exit = if let Some(why) = &last.stopped {
             print_stderr(&format!("stopped: {why}\n"));
             Exit::UNAVAILABLE
-        } else if skipped > 0 {
-            let hint = match self.deed {
-                BulkDeed::Retry => ", and `queue retry ID` explains the refusal",
-                BulkDeed::Discard => ", and `queue discard ID` explains the refusal",
-                _ => "",
-            };
-            print_stderr(&format!(
-                "skipped {} of {}: unknown, or in a state that doesn't allow this. `queue get ID` shows a job's state{hint}\n",
-                skipped,
-                jobs(ids.len() as u64)
-            ));
-            Exit::CONFLICT
         } else {
-            Exit::OK
+            self.report_skipped_ids(skipped, ids.len())
         };
         self.end(session, &BulkResponse { count, ..last }, exit)
+    }
+
+    /// Says how many of the named jobs were skipped, if any. Returns the exit code for that.
+    pub(super) fn report_skipped_ids(&self, skipped: u64, named: usize) -> Exit {
+        if skipped == 0 {
+            return Exit::OK;
+        }
+        let hint = match self.deed {
+            BulkDeed::Retry => ", and `queue retry ID` explains the refusal",
+            BulkDeed::Discard => ", and `queue discard ID` explains the refusal",
+            _ => "",
+        };
+        print_stderr(&format!(
+            "skipped {skipped} of {}: unknown, or in a state that doesn't allow this. `queue get ID` shows a job's state{hint}\n",
+            jobs(named as u64)
+        ));
+        Exit::CONFLICT
     }
 
     /// Adds to a failure that `count` jobs were processed in earlier rounds.
@@ -365,7 +370,13 @@ impl BulkOperation {
         }
     }
 
-    fn end(&self, session: &Session, response: &BulkResponse, exit: Exit) -> Result<Exit, Failure> {
+    /// Prints the result, and its warnings.
+    pub(super) fn end(
+        &self,
+        session: &Session,
+        response: &BulkResponse,
+        exit: Exit,
+    ) -> Result<Exit, Failure> {
         let is_more = response.next.is_some() && !response.dry_run && response.stopped.is_none();
         if is_more && !session.style.is_json() {
             print_stderr("there may be more jobs: use --limit N or --all\n");

@@ -1,5 +1,7 @@
 //! `queue discard`: erases finished jobs.
 
+use std::collections::BTreeSet;
+
 use clap::Args;
 
 use super::bulk::{BulkOperation, SelectionArgs, warn_of_unsearched};
@@ -16,8 +18,12 @@ use crate::{
         },
         session::Session,
     },
-    queue::{JobId, JobState, QueueName},
-    wire::{BulkDeed, DiscardRequest, DiscardResponse, Discarded, DiscardedJobs},
+    client::ClientError,
+    queue::{JobId, JobState, QueueName, Rev},
+    wire::{
+        BulkDeed, BulkDone, BulkResponse, Code, DiscardRequest, DiscardResponse, Discarded,
+        DiscardedJobs,
+    },
 };
 
 const EXAMPLES: &str = "\
@@ -60,7 +66,10 @@ impl DiscardArgs {
                 return discard_job(session, work_id).await;
             }
             let ids = [work_id].into_iter().chain(more);
-            return of_any_state.run_among(session, ids, dry_run).await;
+            if dry_run {
+                return of_any_state.run_among(session, ids, true).await;
+            }
+            return discard_each(session, &of_any_state, ids.collect()).await;
         }
 
         let finished = of_any_state.filter.states;
@@ -95,6 +104,50 @@ async fn discard_job(session: &Session, work_id: JobId) -> Result<Exit, Failure>
 
     warn_of_unsearched(&response.unsearched);
     session.end(&report(&response), Exit::OK)
+}
+
+/// Discards several jobs, each as if it were the only one. A bulk discard would also erase the earlier jobs with these ids.
+async fn discard_each(
+    session: &Session,
+    bulk: &BulkOperation,
+    ids: BTreeSet<JobId>,
+) -> Result<Exit, Failure> {
+    let (mut count, mut skipped, mut rev) = (0, 0, Rev(0));
+    let mut unsearched = BTreeSet::new();
+    for work_id in ids.iter().cloned() {
+        let request = DiscardRequest { which: Discarded::Job { work_id }, request_id: None };
+        match session.client.discard(request).await {
+            Ok(response) => {
+                count += response.value.count;
+                skipped += u64::from(response.value.count == 0);
+                rev = response.value.rev;
+                unsearched.extend(response.value.unsearched);
+            }
+            Err(ClientError::Api(error)) if is_about_the_job(error.code) => skipped += 1,
+            Err(error) => return Err(after(error.into(), count)),
+        }
+    }
+
+    let response = BulkResponse {
+        status: BulkDone::Discarded,
+        count,
+        work_ids: Vec::new(),
+        next: None,
+        stopped: None,
+        skipped: None,
+        unsearched: unsearched.into_iter().collect(),
+        summary: None,
+        dry_run: false,
+        duplicate: false,
+        rev,
+    };
+    let exit = bulk.report_skipped_ids(skipped, ids.len());
+    bulk.end(session, &response, exit)
+}
+
+/// Whether a refusal leaves the other jobs free to be discarded.
+fn is_about_the_job(code: Code) -> bool {
+    matches!(code, Code::NotFound | Code::WrongState | Code::InvalidArgument)
 }
 
 /// Discards at most `maximum` failed jobs of a queue.
@@ -145,7 +198,8 @@ async fn warn_of_remaining(session: &Session, which: FilterArgs, is_any_state: b
 
     let finished = count(true);
     if finished > 0 {
-        let advice = if is_any_state { "--all" } else { "--state any --all" };
+        let advice =
+            if is_any_state { "--all, once no job needs them" } else { "--state any --all" };
         print_stderr(&format!(
             "warning: finished jobs still match ({finished}). To erase them, discard again with {advice}\n"
         ));

@@ -35,8 +35,7 @@ const LINE_MAX: usize = 200;
 const NAMES_MAX: usize = 20;
 
 /// What is shown instead of the result of a job that has left only its tombstone.
-const REMOVED: &str =
-    "removed with the job, after its retention or in a shortage; see `queue retention`";
+const REMOVED: &str = "removed with the job: by a discard, after its retention or in a shortage; see `queue retention`";
 
 /// A year, which stands for no time limit.
 pub(super) const FOREVER: &str = "8760h";

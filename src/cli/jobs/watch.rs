@@ -18,7 +18,7 @@ use crate::{
 
 /// The least time between two requests, because a job with many children changes all the time.
 const PAUSE: Duration = Duration::from_millis(100);
-/// The most characters of a job's progress that are shown.
+/// The most characters of a job's progress, or its error, that are shown.
 const PROGRESS_MAX: usize = 100;
 
 /// Shows a progress bar if stderr is a terminal, and otherwise a line for each change.
@@ -52,7 +52,7 @@ pub(super) async fn until_ended(
 
 fn draw(bar: &ProgressBar, response: &GetResponse) {
     let percent = percent(response);
-    let template = if percent.is_some() { "{bar:32} {pos:>3}%  {wide_msg}" } else { "{wide_msg}" };
+    let template = if percent.is_some() { "{bar:20} {pos:>3}%  {wide_msg}" } else { "{wide_msg}" };
     bar.set_style(ProgressStyle::with_template(template).expect("it is valid"));
     bar.set_position(percent.unwrap_or(0));
     bar.set_message(description(response));
@@ -70,6 +70,9 @@ fn description(response: &GetResponse) -> String {
         ));
     }
     parts.extend(job.progress.iter().map(|progress| shortened(progress.get(), PROGRESS_MAX)));
+    if let Some(error) = &job.error {
+        parts.push(format!("last error: {}", shortened(error.trim(), PROGRESS_MAX)));
+    }
     readable(&parts.join(", "))
 }
 

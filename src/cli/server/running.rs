@@ -21,13 +21,13 @@ use super::{
     next_start::NextStartCheck,
 };
 use crate::{
-    archive::{self, DiskArchive},
+    archive::{self, DisabledArchive, DiskArchive},
     cli::base::{Exit, Failure, files},
     config::{Bootstrap, Config, DerivedConfig, GossipProfile, TimingPreset},
     http::{self, Exposure, FileTokens, HttpOptions, LeaderWaitTimeout},
     node::{
-        self, Archive, GossipOptions, Handle, NoArchive, Node, NodeOptions, OpenError,
-        RaftRuntimeChoice, RemedyCommand, TlsNet,
+        self, Archive, GossipOptions, Handle, Node, NodeOptions, OpenError, RaftRuntimeChoice,
+        RemedyCommand, TlsNet,
     },
     queue::GossipKeys,
 };
@@ -87,7 +87,7 @@ impl Server {
         fit_to_memory(&platform, &mut options, &mut http_options.limits);
         options.limits.open_files =
             descriptors::files_max(http_options.limits.connections_max as u64);
-        let mut environment = environment(platform, archive.clone());
+        let mut environment = environment(config, platform, archive.clone());
         let peers = peer_configs.map(|configs| {
             let net = Arc::clone(&environment.raft.net);
             TlsNet::new(net, configs, is_closed)
@@ -288,10 +288,14 @@ fn archive(config: &Config, platform: &SystemInterfaces) -> Option<DiskArchive> 
     })
 }
 
-fn environment(platform: SystemInterfaces, archive: Option<Arc<DiskArchive>>) -> node::Environment {
+fn environment(
+    config: &Config,
+    platform: SystemInterfaces,
+    archive: Option<Arc<DiskArchive>>,
+) -> node::Environment {
     let archive: Arc<dyn Archive> = match archive {
         Some(archive) => archive,
-        None => Arc::new(NoArchive),
+        None => Arc::new(DisabledArchive { directory: config.data_dir.join("archive") }),
     };
     node::Environment {
         raft: raft_environment(platform.disk),

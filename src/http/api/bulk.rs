@@ -251,6 +251,7 @@ async fn summarize(
     let mut body = response(request, rev.await?);
 
     body.count = found.count;
+    body.skipped = Some(found.skipped).filter(|count| *count > 0);
     body.work_ids = found.jobs;
     body.summary = Some(BulkSummary {
         counted_at_ms: counted_at.expect("there is at least one read").0,
@@ -312,7 +313,7 @@ fn is_skipped(state: &State, action: &BulkAction, job: &JobId) -> bool {
     let dependencies = match action {
         BulkAction::Retry => Dependencies::Await,
         BulkAction::RetryIgnoringDependencies => Dependencies::Ignore,
-        BulkAction::Discard => return state.has_awaited_result(job),
+        BulkAction::Discard => return state.is_kept_for_dependents(job),
         _ => return false,
     };
     state.retry_hazard(job).is_some_and(|hazard| hazard != RetryHazard::Completed)

@@ -155,6 +155,7 @@ fn confine(call: &Call, overview: &mut node::Overview, has_leader: bool) {
 
     let is_critical =
         overview.troubles.iter().any(|problem| problem.severity == Severity::Critical);
+    overview.troubles = call.server.handle.problems_of_queues(|queue| call.sees(Some(queue)));
     overview.troubles.retain(|problem| {
         matches!(problem.code, DeadLetters | JobsFailing | QueueOverfull | QueueUnattended)
             && call.sees(QueueName::parse(&problem.subject).ok().as_ref())

@@ -110,6 +110,8 @@ const BULK_AUDIT: &[&str] = &[
     "ignore_dependencies",
     "change.back",
     "where.node_id",
+    "where.text",
+    "where.error",
     "where.error_group",
     "where.added_before_ms",
     "where.added_since_ms",
@@ -430,6 +432,7 @@ fn output() -> Vec<Route> {
             .query::<LogsQuery>(&["token", "offset", "tail_bytes"])
             .returns::<LogsResponse>(),
         Route::new(Method::DELETE, "/work/logs/{work_id}", MANAGE, logs::delete)
+            .confined()
             .audits(&[])
             .fails(&[Code::NotFound, Code::WrongState])
             .with_summary("Deletes a job's output on all servers that respond.")

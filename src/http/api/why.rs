@@ -10,8 +10,8 @@ use crate::{
     },
     node::{Consistency, PollingWorker, ValueAtRevision},
     queue::{
-        JobId, JobOrTombstone, JobState, QueueName, Rejection, State, WaitExplanation, WaitReason,
-        WorkerId,
+        ClockMs, JobId, JobOrTombstone, JobState, QueueName, Rejection, State, WaitExplanation,
+        WaitReason, WorkerId,
     },
     wire::{Freshness, Reason, WhyResponse},
 };
@@ -74,7 +74,9 @@ async fn respond(
             ),
             _ => (None, None, BTreeSet::new()),
         };
-        (found, attempt, saved, foreign, state.clock())
+        // The state's clock stands still between two entries.
+        let idle_ms = handle.wall_ms().saturating_sub(state.wall().0);
+        (found, attempt, saved, foreign, ClockMs(state.clock().0.saturating_add(idle_ms)))
     };
     let ValueAtRevision { value: (found, mut attempt, saved, foreign, clock), rev } =
         handle.read(consistency, call.hold, looked).await?;
@@ -90,6 +92,7 @@ async fn respond(
                 Consistency::Stale => handle.pollers_here(),
             };
             hide_foreign_workers(call, &mut pollers);
+            waits.obstacles.retain(|obstacle| !is_past_wait_for_cost(obstacle, clock));
             waits.dead_letter_of.take_if(|source| !call.sees(Some(source)));
 
             let now = why::ClockReadings { clock, wall_ms: handle.wall_ms() };
@@ -121,6 +124,15 @@ fn sees_job(call: &Call, state: &State, job: &JobId) -> bool {
 /// Whether the caller may learn a worker's name: it sees all queues, or the worker's token has the same queues.
 fn sees_worker(call: &Call, worker: &WorkerId) -> bool {
     call.limits().is_none() || call.worker(worker.plain()) == *worker
+}
+
+/// Whether a job's cost fits by now. No entry marks that time unless a claim has found the job.
+fn is_past_wait_for_cost(obstacle: &WaitReason, now: ClockMs) -> bool {
+    match obstacle {
+        WaitReason::Rate { needed: 2.., until, .. }
+        | WaitReason::ShareRate { needed: 2.., until, .. } => *until <= now,
+        _ => false,
+    }
 }
 
 /// The jobs that a job waits for, and that the caller may not see.

@@ -68,6 +68,9 @@ fn split_secret(text: &str) -> Option<(&'static str, &str)> {
     (secret.len() - after.len() >= SECRET_MIN).then_some((mark, after))
 }
 
+/// Fields that may quote a job's data. The record only shows that the request had them.
+const SEARCHED_TEXTS: [&str; 2] = ["where.text", "where.error"];
+
 /// These fields of a request's body as a JSON object; `None` if it has none of them. `a.b` is the field `b` of the object `a`.
 pub(crate) fn details(body: &[u8], names: &[&str]) -> Option<String> {
     let body = body.strip_prefix(b"\xef\xbb\xbf").unwrap_or(body);
@@ -81,7 +84,8 @@ pub(crate) fn details(body: &[u8], names: &[&str]) -> Option<String> {
                 named_fields(fields.get(outer)?.get().as_bytes(), &[inner])?.remove(inner)?
             }
         };
-        Some(((*name).to_owned(), short(value.get())))
+        let shown = if SEARCHED_TEXTS.contains(name) { "…".into() } else { short(value.get()) };
+        Some(((*name).to_owned(), shown))
     });
     let found: Map<String, Value> = found.collect();
     (!found.is_empty()).then(|| Value::Object(found).to_string())
@@ -163,6 +167,12 @@ mod tests {
         let text = format!("q0_{} ", "a".repeat(SECRET_MIN)).repeat(200_000);
         assert!(without_secrets(&text).len() < 1000);
         assert_eq!(shown(&text), "q0_… ".repeat(40) + "…");
+    }
+
+    #[test]
+    fn a_searched_text_is_noted_but_not_shown() {
+        let found = details(br#"{"where":{"text":"ann@example.org"}}"#, &["where.text"]);
+        assert_eq!(found.unwrap(), r#"{"where.text":"…"}"#);
     }
 
     #[test]

@@ -11,7 +11,7 @@ use super::{request::Call, steps::DEPENDENCIES_A_STEP};
 use crate::{
     http::{answer::Failure, convert::JobHint},
     node::Consistency,
-    queue::{JobId, JobOrTombstone, JobView, Rev, State},
+    queue::{JobId, JobOrTombstone, JobView, Rev, State, without_dependency},
     wire::{AddedItem, Job},
 };
 
@@ -100,10 +100,7 @@ impl Call {
 
     /// An error as this caller gets it, if the queue of the dependency that it may name is unknown.
     pub(crate) fn shown_error<'text>(&self, error: &'text str) -> &'text str {
-        if self.limits().is_some() && error.starts_with("its dependency ") {
-            return "a dependency didn't complete";
-        }
-        error
+        if self.limits().is_some() { without_dependency(error) } else { error }
     }
 
     /// The jobs that the caller may not see. A job may outlast its dependencies, so that includes those whose queue neither the

@@ -19,7 +19,7 @@ use crate::{
         },
         routing::Route,
     },
-    queue::WorkerId,
+    queue::{QueueName, WorkerId},
 };
 
 /// How long the leader may take to report its contact with the voters.
@@ -51,6 +51,11 @@ impl Handle {
     /// The state of the cluster in two lines, and all problems that this node knows.
     pub fn overview(&self) -> Overview {
         Overview::of(self.node(), &self.life.onsets)
+    }
+
+    /// The problems with jobs, as if these were the only queues.
+    pub fn problems_of_queues(&self, is_wanted: impl Fn(&QueueName) -> bool) -> Vec<Problem> {
+        Overview::problems_of_queues(self.node(), &self.life.onsets, is_wanted)
     }
 
     /// The free disk space of this node and of the voters that respond, bytes, by their names.

@@ -275,10 +275,21 @@ fn steps(command: &Command) -> usize {
             // Each changed name is compared with all saved ones.
             changed.map_or(STEPS_TO_SAVE, |count| STEPS_TO_FORGET + count * STEPS_TO_SAVE)
         }
+        Command::Within(within) if visits_all_parents(&within.command) => BATCH_STEPS,
         Command::Within(within) => steps(&within.command),
         Command::Fire(fire) => fire.times.len().max(1),
         Command::MakeRoom(room) => usize::try_from(room.most).unwrap_or(usize::MAX),
     }
+}
+
+/// Whether a command of a token for some queues must check that no parent has children beyond them.
+fn visits_all_parents(command: &Command) -> bool {
+    let action = match command {
+        Command::Operate(operation) => &operation.action,
+        Command::OperateIf(operation, _) => &operation.action,
+        _ => return false,
+    };
+    matches!(action, Action::PurgeQueue(_) | Action::DeleteQueue(_))
 }
 
 fn steps_of_action(action: &Action) -> usize {

@@ -11,8 +11,8 @@ use std::{
 
 use super::missing_tasks::{self, MissingTasks};
 use crate::queue::{
-    CallEffect, Command, CommandReply, Entry, JobId, JobOrTombstone, JobView, Outcome, QueueName,
-    SaveTarget, State, WallMs,
+    CallEffect, Command, CommandReply, Entry, ErasedJobs, JobId, JobNumber, JobOrTombstone,
+    JobView, Outcome, QueueName, SaveTarget, State, WallMs,
 };
 
 /// How many ended attempts of one log entry are examined. Each costs a copy of its job, and this must not slow
@@ -28,6 +28,8 @@ pub(crate) struct QueueAttemptFailureStreak {
     pub(crate) attempts: u64,
     /// The job of the last failed attempt.
     pub(crate) job: JobId,
+    /// That job's number.
+    pub(crate) number: JobNumber,
     /// The error that the worker reported for it.
     pub(crate) error: Option<String>,
     /// The time of the first failure.
@@ -117,8 +119,14 @@ impl QueueAttemptFailureStreaks {
                 job.attempts.iter().rev().filter(|it| it.end == Some(queue::AttemptEnd::Failed));
             let error = failed.find_map(|attempt| attempt.error.as_deref());
             let error = step_error.or_else(|| error.map(str::to_owned));
-            let run =
-                QueueAttemptFailureStreak { attempts: before + 1, job: job.id, error, since, at };
+            let run = QueueAttemptFailureStreak {
+                attempts: before + 1,
+                job: job.id,
+                number: job.number,
+                error,
+                since,
+                at,
+            };
             if before > 0 || runs.len() < QUEUES_MAX {
                 runs.insert(job.queue, run);
             }
@@ -128,8 +136,19 @@ impl QueueAttemptFailureStreaks {
         self.count.store(runs.len(), Ordering::Relaxed);
     }
 
-    /// The current failures of each queue.
-    pub(crate) fn runs(&self) -> MutexGuard<'_, BTreeMap<QueueName, QueueAttemptFailureStreak>> {
+    /// The current failures of each queue, without the errors of erased jobs.
+    pub(crate) fn visible(
+        &self,
+        erased: &ErasedJobs,
+    ) -> Vec<(QueueName, QueueAttemptFailureStreak)> {
+        let mut runs = self.runs();
+        for run in runs.values_mut().filter(|run| erased.contains(run.number)) {
+            run.error = None;
+        }
+        runs.clone().into_iter().collect()
+    }
+
+    fn runs(&self) -> MutexGuard<'_, BTreeMap<QueueName, QueueAttemptFailureStreak>> {
         self.runs.lock().expect("nothing panics while the failures are locked")
     }
 }
@@ -184,6 +203,9 @@ mod tests {
             failures.runs()[&queue("default")].error.as_deref(),
             Some("step ship failed: Down: 1")
         );
+        let erased = [failures.runs()[&queue("default")].number].into_iter().collect();
+        assert_eq!(failures.visible(&erased)[0].1.error, None);
+
         apply(&failures, &mut state, save(SaveTarget::WorkflowStep(name())));
         assert!(failures.runs().is_empty());
     }

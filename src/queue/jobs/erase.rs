@@ -102,10 +102,14 @@ impl State {
         &self.erased
     }
 
-    /// Whether a discard would refuse this job, because an unfinished job depends on it and may still read its result.
-    pub fn has_awaited_result(&self, id: &JobId) -> bool {
-        let Some(FoundJobOrTombstone::Job(job)) = self.find(id) else { return false };
-        job.state() == JobState::Completed && self.is_needed(job.number)
+    /// Whether a discard would refuse this job, because an unfinished job depends on it: that job may still read its result, or
+    /// waits until its handler has stopped (S36).
+    pub fn is_kept_for_dependents(&self, id: &JobId) -> bool {
+        let Some(found) = self.find(id) else { return false };
+        let FoundJobOrTombstone::Job(job) = &found else { return false };
+        let may_still_run =
+            job.state().is_terminal() && self.state_for_dependents(&found) == JobState::Running;
+        (job.state() == JobState::Completed || may_still_run) && self.is_needed(job.number)
     }
 
     pub(crate) fn discard_job(
@@ -122,9 +126,9 @@ impl State {
         if !may_discard {
             return Err(Rejection::WrongState { job: id.clone(), state });
         }
-        if self.has_awaited_result(id) {
+        if self.is_kept_for_dependents(id) {
             let reason = format!(
-                "is {id}, whose result unfinished jobs may still read; cancel the jobs that depend on it, or wait for them"
+                "is {id}, which unfinished jobs still need; cancel the jobs that depend on it, or wait for them"
             );
             return Err(invalid("work_id", reason));
         }

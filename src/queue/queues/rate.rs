@@ -132,6 +132,15 @@ impl RateUsage {
         fits
     }
 
+    /// The cost that must fit before a job of this cost starts, and when it will; `None` if it fits now.
+    pub(crate) fn wait_for(&self, rate: Rate, now: ClockMs, cost: u32) -> Option<(u32, ClockMs)> {
+        let mut usage = self.clone();
+        if usage.admit(rate, now, cost) {
+            return None;
+        }
+        Some((usage.needed(rate), usage.full_until(rate)?))
+    }
+
     /// Ends the wait for a job that didn't fit.
     pub(super) fn stop_awaiting(&mut self) {
         self.awaited_cost = 0;

@@ -112,6 +112,11 @@ pub(crate) fn failure_of(job: &Job) -> Option<Arc<str>> {
     error_of(job).or_else(|| lost().map(Arc::from))
 }
 
+/// An error without the dependency that it may name, for a caller who doesn't see all queues.
+pub fn without_dependency(error: &str) -> &str {
+    if error.starts_with("its dependency ") { "a dependency didn't complete" } else { error }
+}
+
 fn reason_of_loss(end: AttemptEnd) -> Option<&'static str> {
     match end {
         AttemptEnd::Expired => Some("the lease ran out: nothing was heard from the worker"),

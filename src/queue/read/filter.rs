@@ -14,7 +14,7 @@ use crate::{
     index::{bit_set::SparseBitSet, counts::StateCounts},
     model::job::Job,
     read::{
-        errors,
+        errors::{self, without_dependency},
         search::{contains, payload_contains},
     },
     state::FoundJobOrTombstone,
@@ -315,7 +315,7 @@ impl Filter {
         let last_worker = job.attempts.last().map(|attempt| attempt.worker.as_str());
         let ended_at = job.finished_at.unwrap_or(job.added_at);
         let has_error =
-            |text: &String| job.failure().is_some_and(|error| contains(error.as_bytes(), text));
+            |text: &String| job.failure().is_some_and(|error| self.is_in_error(text, error));
 
         self.may_match_archived()
             && self.has_queue(&job.queue)
@@ -382,12 +382,18 @@ impl Filter {
             && self.unchanged_since.is_none_or(|since| state.current(job).changed_at() <= since)
     }
 
+    /// Searches an error as the caller may see it. Otherwise, repeated searches could spell out a dependency of another queue.
+    fn is_in_error(&self, text: &str, error: &str) -> bool {
+        let visible = if self.reach.is_some() { without_dependency(error) } else { error };
+        contains(visible.as_bytes(), text)
+    }
+
     fn matches_error(&self, job: &Arc<Job>, state: &State) -> bool {
         if self.error.is_none() && self.error_group.is_none() {
             return true;
         }
         errors::failure_of(&state.current(job)).is_some_and(|error| {
-            self.error.as_ref().is_none_or(|text| contains(error.as_bytes(), text))
+            self.error.as_ref().is_none_or(|text| self.is_in_error(text, &error))
                 && self.error_group.is_none_or(|group| errors::group_of(&error) == group)
         })
     }

@@ -14,7 +14,9 @@ const DEPENDENTS_VISITED_MAX: usize = 50_000;
 pub struct BulkSummary {
     /// The number of matching jobs.
     pub count: u64,
-    /// The first of them.
+    /// The number of further jobs that match, but that a discard would skip.
+    pub skipped: u64,
+    /// The first of the others.
     pub jobs: Vec<JobId>,
     /// Other jobs that wait for them, and would see them fail. A lower bound if they are very many.
     pub dependents: BTreeMap<JobNumber, JobId>,
@@ -33,6 +35,11 @@ impl State {
         summary: &mut BulkSummary,
     ) -> Option<JobNumber> {
         self.look_through(filter, after, usize::MAX, |job| {
+            if *action == BulkAction::Discard && self.is_kept_for_dependents(&job.id) {
+                summary.skipped += 1;
+                return;
+            }
+
             summary.count += 1;
             if summary.jobs.len() < NAMED_MAX {
                 summary.jobs.push(job.id.clone());

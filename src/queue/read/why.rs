@@ -271,7 +271,7 @@ impl State {
         obstacles.extend(self.limits_of(&job.attributes.queue));
         obstacles.extend(self.limits_of_share(job));
         if obstacles.is_empty() {
-            obstacles.extend(self.turn_of(job));
+            obstacles.extend(self.cost_of_start(job).or_else(|| self.turn_of(job)));
         }
         obstacles
     }
@@ -318,6 +318,17 @@ impl State {
         });
         let full = is_full.then_some(WaitReason::Leases { leased });
         [paused, timed, full, rate].into_iter().flatten().collect()
+    }
+
+    /// The rate that lacks a ready job's cost, although no claim has found that yet.
+    fn cost_of_start(&self, job: &Job) -> Option<WaitReason> {
+        let cost = Some(self.cost_of(job)).filter(|cost| *cost > 1)?;
+        self.cost_in_share(job, cost).or_else(|| {
+            let record = self.queues.get(&job.attributes.queue)?;
+            let rate = record.rate()?;
+            let (needed, until) = record.throttle.usage.wait_for(rate, self.clock, cost)?;
+            Some(WaitReason::Rate { rate, needed, until })
+        })
     }
 
     /// The reason why a ready job waits, if any.

@@ -9,16 +9,18 @@ impl Model {
         if self.version >= 10 { state.is_terminal() } else { state == JobState::Failed }
     }
 
-    /// Refuses to discard a result that an unfinished job may still read.
+    /// Refuses to discard a result that an unfinished job may still read, or a job whose handler it waits for.
     pub(super) fn check_result_is_unneeded(&mut self, at: usize) -> Result<(), Rejection> {
-        let is_needed = self.jobs[at].phase == JobState::Completed && self.is_depended_on(at);
+        let job = &self.jobs[at];
+        let is_wanted = job.phase == JobState::Completed || self.may_still_run(&job.new.id);
+        let is_needed = is_wanted && self.is_depended_on(at);
         if !is_needed || self.ignores(Rule::AwaitedResultsAreNotErased) {
             return Ok(());
         }
         self.encounter("discard of an awaited result");
         let id = &self.jobs[at].new.id;
         let reason = format!(
-            "is {id}, whose result unfinished jobs may still read; cancel the jobs that depend on it, or wait for them"
+            "is {id}, which unfinished jobs still need; cancel the jobs that depend on it, or wait for them"
         );
         Err(invalid(0, "work_id", &reason))
     }

@@ -79,7 +79,7 @@ impl Model {
     }
 
     /// A job's share, with its rate and its present window.
-    fn window_of_share(&self, at: usize) -> Option<(Share, Rate, Window)> {
+    pub(super) fn window_of_share(&self, at: usize) -> Option<(Share, Rate, Window)> {
         let share = self.jobs[at].share()?;
         let rate = self.share_rate(&share)?;
         let window = self.current_period(&share).map(|period| period.window).unwrap_or_default();

@@ -2,7 +2,7 @@
 
 use queue::{ClockMs, QueueName, WaitReason, WallMs};
 
-use super::Model;
+use super::{Model, windows::Window};
 
 impl Model {
     /// The obstacles of a job, without its delay, its dependencies and its group.
@@ -24,7 +24,7 @@ impl Model {
         obstacles.extend(self.obstacles_of_queue(at));
         obstacles.extend(self.obstacles_of_share(at));
         if obstacles.is_empty() && self.is_ready(at) {
-            obstacles.extend(self.turn_before(at));
+            obstacles.extend(self.obstacle_of_cost(at).or_else(|| self.turn_before(at)));
         }
         for obstacle in &obstacles {
             match obstacle {
@@ -57,6 +57,26 @@ impl Model {
             }),
         ];
         obstacles.into_iter().flatten().collect()
+    }
+
+    /// The rate that a claim would find too small for this job.
+    fn obstacle_of_cost(&self, at: usize) -> Option<WaitReason> {
+        let cost = Some(self.cost_of(at)).filter(|cost| *cost > 1)?;
+        let wait = |mut window: Window, rate| {
+            window.awaited = Some(cost);
+            Some((window.needed(rate), ClockMs(window.full_until(rate)?)))
+        };
+
+        let of_share = self.window_of_share(at).and_then(|((_, share), rate, window)| {
+            let (needed, until) = wait(window, rate)?;
+            Some(WaitReason::ShareRate { share, needed, until })
+        });
+        of_share.or_else(|| {
+            let queue = self.record(&self.jobs[at].new.queue)?;
+            let rate = queue.rate()?;
+            let (needed, until) = wait(queue.throttle.window_at(rate, self.clock), rate)?;
+            Some(WaitReason::Rate { rate, needed, until })
+        })
     }
 
     /// The reason why a job waits that claims could get. The jobs of closed shares are never before it.

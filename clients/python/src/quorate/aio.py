@@ -426,6 +426,7 @@ class AsyncClient:
 
         With another `state`, it also erases archived jobs. If a server's archive couldn't be searched, it erases the rest,
         and raises `ApiError` with `details["unsearched"]` and `details["count"]`. Repeat the call when that server is back.
+        It does the same, with `details["skipped"]`, if unfinished jobs depend on some of the completed ones.
         """
         return await self._do_to_all("discard", filter)
 
@@ -438,7 +439,7 @@ class AsyncClient:
 
     async def _do_to_all(self, action: str, filter: JobFilter, **more: Any) -> int:
         """Go on where the servers stopped, until they have looked at all jobs."""
-        done = 0
+        done = skipped = 0
         unsearched: set[str] = set()
         body: dict[str, Any] = {"do": action, "where": as_where(filter), **more}
         while True:
@@ -447,6 +448,7 @@ class AsyncClient:
             if why := response.get("stopped"):
                 message = f"{why}: {done} jobs were {response['status']}, and there are more"
                 raise QueueFull(429, {"error": message, "code": "queue_full", "retryable": True, "details": {"count": done}})
+            skipped += int(response.get("skipped", 0))
             unsearched.update(response.get("unsearched", ()))
             if response["next"] is None:
                 break
@@ -455,6 +457,12 @@ class AsyncClient:
         if servers := sorted(unsearched):
             message = f"{done} jobs were found, but the archives of {', '.join(servers)} couldn't be searched; repeat the call"
             details = {"count": done, "unsearched": servers}
+            raise ApiError(
+                503, {"error": message, "code": "not_ready", "retryable": True, "applied": "unknown", "details": details}
+            )
+        if skipped and action == "discard" and "completed" in body["where"].get("state", ()):
+            message = f"{done} jobs were erased, but not {skipped} that unfinished jobs depend on; repeat the call later"
+            details = {"count": done, "skipped": skipped}
             raise ApiError(
                 503, {"error": message, "code": "not_ready", "retryable": True, "applied": "unknown", "details": details}
             )

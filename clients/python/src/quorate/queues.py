@@ -68,6 +68,10 @@ class Queue:
         """Read a queue of the HTTP API."""
         settings = {name: raw[name] for name in QueueSettings.__annotations__ if raw.get(name) is not None}
         settings |= {name: it / 1000 for name in _SPANS if (it := raw.get(f"{name}_ms")) is not None}
+        if "rate_per_second" in settings:
+            # A server accepts only one name for the rate.
+            settings.pop("rate", None)
+            settings.pop("rate_period", None)
         return cls(raw["queue"], bool(raw.get("paused")), raw.get("by_status", {}), settings, raw)
 
 
@@ -77,8 +81,6 @@ def as_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
     for name, value in settings.items():
         check_options([name], QueueSettings.__annotations__, "a queue")
         body |= {f"{name}_ms": None if value is None else milliseconds(name, value)} if name in _SPANS else {name: value}
-    if "rate" in body and body["rate"] == body.get("rate_per_second"):
-        body.pop("rate_per_second", None)  # `Queue.settings` has both names, but a server accepts only one.
     return body
 
 

@@ -351,7 +351,7 @@ fn every_field_of_a_job_is_a_column() {
     let schema = schemars::schema_for!(wire::AddRequest);
     let fields = schema.get("properties").and_then(serde_json::Value::as_object).unwrap();
     // Tables of people and machines have columns of these names; a file of JSON can say what is meant.
-    let of_payload = ["needs", "depends_min", "run_max_ms", "private"];
+    let of_payload = ["needs", "depends_min", "run_max_ms", "private", "cost"];
     for field in fields.keys() {
         let is_column = JobField::named(field).unwrap().allowed != Allowed::JsonBesidePayload;
         assert_ne!(is_column, of_payload.contains(&field.as_str()), "{field}");

@@ -19,7 +19,7 @@ const RECENT_MS: u64 = 30_000;
 /// The current time on the clocks that durations refer to.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ClockReadings {
-    /// The cluster's clock, as the state has it.
+    /// The cluster's clock.
     pub(crate) clock: ClockMs,
     /// This node's wall clock.
     pub(crate) wall_ms: u64,
@@ -163,22 +163,7 @@ fn explain(
             *counts,
             until.map(|at| at.0.saturating_sub(now.wall_ms)),
         ),
-        WaitReason::Dependencies { open, count, some } => {
-            let mut text = dependencies(open, *count, *some);
-            let mut states = open.iter().filter_map(|(_, state)| *state);
-            if states.clone().any(|state| state == JobState::Completed) {
-                text.push_str(
-                    "; the cluster is still passing completed ones on to their dependents",
-                );
-            }
-            if states.any(|state| state.is_terminal() && state != JobState::Completed) {
-                let ignore = RemedyCommand::on("retry", &waits.job).flag("--ignore-dependencies");
-                text = format!(
-                    "{text}; retry or move back what has failed or expired, or run {ignore}"
-                );
-            }
-            reason(WhyCode::Blocked, text)
-        }
+        WaitReason::Dependencies { open, count, some } => blocked(&waits.job, open, *count, *some),
         WaitReason::Group { job, state } => behind_in_group(job, *state),
         WaitReason::Paused => reason(
             WhyCode::Paused,
@@ -242,12 +227,30 @@ fn explain(
     }
 }
 
+fn blocked(
+    job: &JobId,
+    open: &[(JobId, Option<JobState>)],
+    count: usize,
+    some: Option<(u32, u32)>,
+) -> Reason {
+    let mut text = dependencies(open, count, some);
+    let mut states = open.iter().filter_map(|(_, state)| *state);
+    if states.clone().any(|state| state == JobState::Completed) {
+        text.push_str("; the cluster is still passing completed ones on to their dependents");
+    }
+    if states.any(|state| state.is_terminal() && state != JobState::Completed) {
+        let ignore = RemedyCommand::on("retry", job).flag("--ignore-dependencies");
+        text = format!("{text}; retry or move back what has failed or expired, or run {ignore}");
+    }
+    reason(WhyCode::Blocked, text)
+}
+
 fn wait_for_rate(needed: u32, until: ClockMs, now: ClockReadings) -> String {
     let left = for_people(until.0.saturating_sub(now.clock.0));
     if needed == 1 {
         return format!("more can start in {left}");
     }
-    format!("its next job costs {needed}, which fits in {left}")
+    format!("a waiting job costs {needed}, which fits in {left}")
 }
 
 fn dependencies(

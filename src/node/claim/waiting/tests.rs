@@ -68,6 +68,25 @@ async fn a_claim_that_was_beaten_keeps_its_place() {
 }
 
 #[tokio::test]
+async fn a_worker_keeps_its_place_until_it_gets_a_job() {
+    let waiting = Arc::new(WaitingClaims::default());
+    let claim_of = |worker| {
+        let mut place = waiting.join(&samples::claim(worker, "r").into()).unwrap();
+        place.start_waiting();
+        place
+    };
+    let timed_out = claim_of("first");
+    let second = claim_of("second");
+    drop(timed_out);
+
+    let renewed = claim_of("first");
+    assert!(renewed.turn < second.turn);
+
+    renewed.leave_with([(&queue("a"), &work_type("x"))].into_iter());
+    assert!(claim_of("first").turn > second.turn);
+}
+
+#[tokio::test]
 async fn a_dropped_place_passes_an_unused_wake_up_on() {
     let waiting = Arc::new(WaitingClaims::default());
     let first = in_line(&waiting, &["a"], &[]);

@@ -176,7 +176,8 @@ impl Observations {
         };
         let mut voters: Vec<_> = status.voters.iter().map(voter).collect();
         voters.sort_by(|one, other| one.label.cmp(&other.label));
-        let failing = shared.observers.failures().runs().clone().into_iter().collect();
+        let erased = shared.replica.look(|machine| machine.state().erased().clone());
+        let failing = shared.observers.failures().visible(&erased);
         let missing_tasks = shared.observers.failures().missing_tasks.by_queue();
         let here = WallMs(node.shared.clock.wall_ms());
         let (now, dead_letters, late) = shared.replica.look(|machine| {

@@ -7,10 +7,11 @@ use super::{
     observations::Observations,
     problem::{Problem, ProblemCode, in_order},
     text::{count, short, span},
+    work,
 };
 use crate::{
     node::{parts::Node, peers::LeaderChangeCause},
-    queue::WallMs,
+    queue::{QueueName, WallMs},
 };
 
 /// The state of the cluster in two lines, and all its problems.
@@ -37,6 +38,19 @@ impl Overview {
             (queues > 1).then(|| format!("{jobs} jobs of {queues} queues have failed"));
         let summary = format!("{}. {}.", voters(&seen), leader(&seen));
         Self { headline: without_problems(&seen), summary, troubles, all_failed }.with([], seen.now)
+    }
+
+    /// The problems with jobs, as if these were the only queues. The whole overview names only the worst few.
+    pub(in crate::node) fn problems_of_queues(
+        node: &Node,
+        onsets: &ProblemStartTimes,
+        is_wanted: impl Fn(&QueueName) -> bool,
+    ) -> Vec<Problem> {
+        let mut seen = Observations::of(node, &onsets.history);
+        seen.queues.retain(|(name, _)| is_wanted(name));
+        seen.failing.retain(|(name, _)| is_wanted(name));
+        seen.missing_tasks.retain(|(name, _)| is_wanted(name));
+        in_order(work::troubles(&seen), seen.now)
     }
 
     /// Adds problems that only the server around the node knows.

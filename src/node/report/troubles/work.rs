@@ -271,7 +271,7 @@ mod tests {
     use super::{super::observations::tests::seen_by, *};
     use crate::{
         node::samples::{id, queue},
-        queue::{DeadLetterBounds, ScheduleName},
+        queue::{DeadLetterBounds, JobNumber, ScheduleName},
     };
 
     fn with(queues: Vec<(QueueName, QueueActivity)>) -> Observations {
@@ -329,6 +329,7 @@ mod tests {
         let run = |attempts, age_ms| QueueAttemptFailureStreak {
             attempts,
             job: id("j"),
+            number: JobNumber(1),
             error: Some("no such\nhost".to_owned()),
             since: WallMs(0),
             at: WallMs(1_000_000_000 - age_ms),

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Share, ShareTimes, shares_after};
 use crate::{
-    Change, ClockMs, JobNumber, QueueName, Rate, RateUsage, ShareName, State, Token, Version,
+    Change, ClockMs, Job, JobNumber, QueueName, Rate, RateUsage, ShareName, State, Token, Version,
+    WaitReason,
 };
 
 /// What a share has used of its current period, in log versions 7 to 9. Opaque to other crates.
@@ -108,6 +109,14 @@ impl State {
         let mut fits = true;
         self.edit_rate_usage(&share, |usage, rate| fits = usage.admit(rate, now, cost));
         fits
+    }
+
+    /// Why a job's share would close if a claim found this job.
+    pub(crate) fn cost_in_share(&self, job: &Job, cost: u32) -> Option<WaitReason> {
+        let share = job.share_in_queue()?;
+        let usage = self.current_times(&share).rate_usage;
+        let (needed, until) = usage.wait_for(self.rate_of(&share)?, self.clock, cost)?;
+        Some(WaitReason::ShareRate { share: share.1, needed, until })
     }
 
     /// Counts a grant against the rate of the job's share, if there is one.
