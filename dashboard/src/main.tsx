@@ -32,7 +32,7 @@ function CurrentPage({ status }: { status: NodeStatus }) {
   const isHidden = !hasPage(page);
   useEffect(() => {
     if (isHidden) location.replace(href("overview"));
-  }, [isHidden]);
+  }, [isHidden, route.value]);
   if (isHidden) return null;
 
   switch (page) {

@@ -22,6 +22,8 @@ fn use_up_job_numbers(user: &User, count: u32) {
     let serve = format!("serve --listen {address} --data-dir {} {flags}", data_dir.display());
     let server = Server::spawn(user, port, &words(&serve));
     assert!(until(TIMEOUT, || ask("count").stdout.trim() == "0"), "{}", server.log(user));
+    // A replay of the log would archive them again.
+    ask("compact").with_code(0);
     server.terminate();
     std::fs::remove_dir_all(data_dir.join("archive")).unwrap();
 }

@@ -262,6 +262,14 @@ async fn a_repeat_with_the_same_request_id_gets_the_same_count_and_erases_no_mor
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_archived_job_is_discarded_with_an_idempotency_key() {
+    let fixture = two_customers().await;
+    let (headers, body) = ([("Idempotency-Key", "once")], br#"{"work_id":"bob-old"}"#);
+    let response = fixture.site.send("POST", "/work/discard", &headers, body).await.json();
+    assert_eq!(response["count"], 1, "{response}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_discarded_child_leaves_no_result_in_the_set_of_its_parent() {
     let fixture = ArchiveFixture::start().await;
     let site = &fixture.site;

@@ -609,7 +609,7 @@ fn newest_version_keeps_its_rules() {
         (10, 14),
         "add the new version's history"
     );
-    assert_eq!(made_of_a_history(10, true), (179_065, 15_466_740_130_453_294_790), "{CHANGED}");
+    assert_eq!(made_of_a_history(10, true), (179_065, 7_911_915_104_388_088_993), "{CHANGED}");
 }
 
 #[test]

@@ -76,3 +76,8 @@ def test_a_discard_reports_results_that_are_still_needed(client, monkeypatch):
     with pytest.raises(quorate.ApiError, match="depend") as raised:
         client.discard_all(share="acme", state="completed")
     assert raised.value.details == {"count": 2, "skipped": 1}
+
+
+def test_a_filter_leaves_out_jobs_that_wait_for_no_message(client):
+    client.add(1, queue="unwaiting")
+    assert (client.count(queue="unwaiting"), client.count(queue="unwaiting", waiting_for="*")) == (1, 0)

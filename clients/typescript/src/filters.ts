@@ -28,6 +28,8 @@ export interface JobFilter {
   /** They ended then or later. */
   endedSince?: Date;
   endedBefore?: Date;
+  /** They wait for a message in the receive of this name, or with `"*"` in any. */
+  waitingFor?: string;
   /** Whether to search the archive too. Only for `list`, `count` and `discardAll`. */
   archived?: boolean;
 }
@@ -66,6 +68,7 @@ export const FILTER_FIELDS: Record<keyof JobFilter, string> = {
   addedSince: "added_since_ms",
   endedSince: "ended_since_ms",
   endedBefore: "ended_before_ms",
+  waitingFor: "waiting_for",
   archived: "archived",
 };
 

@@ -1,5 +1,6 @@
 // Says whether all is well. If it isn't: what failed, since when, why, and the button that fixes it.
 import { useMemo } from "preact/hooks";
+import { pauseEndOf } from "../actions/queue";
 import { now } from "../api/clock";
 import { sumOf, WAITING } from "../api/jobs";
 import { STALE, useLive } from "../api/live";
@@ -27,21 +28,19 @@ const isAboutFailedJobs = ({ code, subject }: Trouble) => code === "dead_letters
 /** With these problems, the page must not claim that a leader change lost no job. */
 const mayHaveLostJobs = ({ code }: Trouble) => code === "replicas_differ" || code === "two_clusters";
 
-/** Returns the end of each queue's timed pause, which the status lacks. */
+/** Returns the end of each queue's pause, if it has one. The status only says that a queue is paused. */
 function usePauseEnds(isEnabled: boolean) {
   const { data } = useLive("GET /queues", { limit: 1_000, ...STALE }, { everyMs: 10_000, isEnabled });
-  return new Map(data?.queues.map(({ queue, paused_until_ms }) => [queue, paused_until_ms]));
+  return new Map(data?.queues.map((it) => [it.queue, pauseEndOf(it)]));
 }
 
 export function Overview({ status }: { status: NodeStatus }) {
   const { work, troubles: [worst, ...others] = [] } = status;
   const pauseEnds = usePauseEnds(sumOf(work.by_status, WAITING) > 0);
-  const queues = Object.entries(work.queues).map(([queue, counts]) => ({
-    ...counts,
-    queue,
-    by_status: counts,
-    paused_until_ms: pauseEnds.get(queue),
-  }));
+  const queues = Object.entries(work.queues).map(([queue, counts]) => {
+    const end = counts.paused ? pauseEnds.get(queue) : undefined;
+    return { ...counts, queue, by_status: counts, paused: counts.paused && !end, paused_until_ms: end };
+  });
   const rows = byAttention(queues).slice(0, QUEUES_MAX);
   const history = useHistory(rows.map(({ queue }) => queue));
   const changes = useLive("GET /election/status", {}, { changesWith: status.leader_id ? status.term : 0 }).data?.changes ?? [];

@@ -77,7 +77,7 @@ async fn discard_job(
     unsearched: &mut Vec<String>,
 ) -> Result<(OperationResult, Rev), Failure> {
     let request_id = call.request_id(request_id)?;
-    let in_state = call.operate(Some(request_id.clone()), Action::DiscardJob(id.clone())).await;
+    let in_state = call.operate_as(&request_id, Action::DiscardJob(id.clone())).await;
     let has_left = match &in_state {
         Ok((done, _)) => done.count == Some(0),
         Err(failure) => failure.error.code == Code::NotFound,
@@ -101,7 +101,7 @@ async fn discard_job(
     // Also without jobs, because a repeat finds none.
     let erase = EraseArchived { asked: id.as_str().into(), jobs: found.jobs };
     let action = Action::EraseArchived(Box::new(erase));
-    let (done, rev) = call.operate(Some(second_request_id(&request_id)), action).await?;
+    let (done, rev) = call.operate_as(&second_request_id(&request_id), action).await?;
     if done.count == Some(0) { in_state } else { Ok((done, rev)) }
 }
 

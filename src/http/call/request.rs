@@ -224,8 +224,16 @@ impl Call {
         named: Option<RequestId>,
         action: Action,
     ) -> Result<(OperationResult, Rev), Failure> {
-        let request_id = self.stored_request_id(&self.request_id(named)?);
-        let operation = Operation { request_id, action };
+        self.operate_as(&self.request_id(named)?, action).await
+    }
+
+    /// Proposes an operation under this request id, whatever the header says.
+    pub(crate) async fn operate_as(
+        &self,
+        request_id: &RequestId,
+        action: Action,
+    ) -> Result<(OperationResult, Rev), Failure> {
+        let operation = Operation { request_id: self.stored_request_id(request_id), action };
         let command = match self.precondition {
             Some(expected) if operation.action.record().is_some() => {
                 self.must_follow(Version::TENTH).await?;

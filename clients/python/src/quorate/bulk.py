@@ -41,6 +41,8 @@ class JobFilter(TypedDict, total=False):
     ended_since: datetime
     #: They ended before this.
     ended_before: datetime
+    #: They wait for a message in the receive of this name, or with `"*"` in any.
+    waiting_for: str
     #: Whether to search the archive too. Only for `list`, `count` and `discard_all`.
     archived: bool
 
