@@ -48,13 +48,13 @@ test("a batch shows its progress, links to a failed child and back, and is cance
   await see(page.getByRole("dialog"), "Its unfinished children are cancelled too");
   await press(page, "Cancel the batch");
   await see(panel, "4 of 4 finished");
-  assert.deepEqual(await buttons(page), ["Retry…"]);
+  assert.deepEqual(await buttons(page), ["Retry…", "Discard…"]);
   await press(page, "Retry…");
   await see(page.getByRole("dialog"), "children are retried too. Completed children don't run again.");
   await press(page, "Retry the batch");
   await finishJobs(cluster, "rows", 3);
   await see(page.locator(".head"), "Completed");
-  assert.deepEqual(await buttons(page), []);
+  assert.deepEqual(await buttons(page), ["Discard…"]);
 });
 
 test("a waiting parent fits a phone and takes no message, and a completed one links to its children", async (t) => {
