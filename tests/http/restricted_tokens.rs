@@ -375,6 +375,21 @@ async fn a_search_of_errors_does_not_spell_out_a_foreign_dependency() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_read_names_a_parent_only_in_the_own_queues() {
+    let site = start().await;
+    for queue in [FOREIGN, "mail"] {
+        site.add(json!({"work_id": format!("{queue}-parent"), "queue": queue})).await;
+        let page = json!({"total": 1, "items": [{"payload": 1, "queue": "mail-children"}]});
+        site.settle("children", &claim(&site, "w", queue).await, page).await;
+    }
+
+    let listed = Client::of_mail(&site).await.get("/work/list?queue=mail-children").await;
+    let parents = [0, 1].map(|index| listed["items"][index]["tags"]["quorate.parent"].clone());
+    assert_eq!(parents, [Value::Null, json!("mail-parent")], "{listed}");
+    assert!(!listed.to_string().contains(FOREIGN), "{listed}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn events_are_about_the_own_queues() {
     let site = start().await;
     let client = Client::new(&site, "admin", &["admin"], &["mail*"]).await;

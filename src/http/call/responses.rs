@@ -11,7 +11,7 @@ use super::{request::Call, steps::DEPENDENCIES_A_STEP};
 use crate::{
     http::{answer::Failure, convert::JobHint},
     node::Consistency,
-    queue::{JobId, JobOrTombstone, JobView, Rev, State, without_dependency},
+    queue::{JobId, JobOrTombstone, JobView, PARENT_TAG, Rev, State, without_dependency},
     wire::{AddedItem, Job},
 };
 
@@ -75,18 +75,22 @@ impl Call {
         job
     }
 
-    /// Like [`Call::shown`], and also removes the dependencies in other queues, and the errors that name them.
+    /// Like [`Call::shown`], and also removes the parent and the dependencies in other queues, and the errors that name them.
     pub(crate) async fn show_all(&self, jobs: Vec<Job>) -> Result<Vec<Job>, Failure> {
         if self.limits().is_none() {
             return Ok(jobs);
         }
 
-        let dependencies: BTreeSet<JobId> =
-            jobs.iter().flat_map(|job| &job.depends_on).cloned().collect();
-        let foreign = self.foreign_among(dependencies.into_iter().collect()).await?;
+        let dependencies = jobs.iter().flat_map(|job| &job.depends_on).cloned();
+        let named: BTreeSet<JobId> =
+            dependencies.chain(jobs.iter().filter_map(parent_of)).collect();
+        let foreign = self.foreign_among(named.into_iter().collect()).await?;
 
         let mut shown = Vec::with_capacity(jobs.len());
         for mut job in jobs {
+            if parent_of(&job).is_some_and(|id| foreign.contains(&id)) {
+                job.tags.remove(PARENT_TAG);
+            }
             job.depends_on.retain(|id| !foreign.contains(id));
             if job.error.as_deref().and_then(dependency_in).is_some_and(|id| foreign.contains(&id))
             {
@@ -131,6 +135,10 @@ impl Call {
         }
         Ok(foreign)
     }
+}
+
+fn parent_of(job: &Job) -> Option<JobId> {
+    JobId::parse(job.tags.get(PARENT_TAG)?).ok()
 }
 
 /// The dependency with which a job has failed, if this is the job's error.
