@@ -348,7 +348,7 @@ async fn reads_show_the_own_queues_without_their_links_to_others() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn worse_problems_of_other_queues_do_not_hide_the_own_one() {
+async fn other_queues_do_not_hide_a_problem_of_the_tokens_queue() {
     let site = start().await;
     for queue in ["a", "b", "c", "d", "e", "f"].repeat(2).into_iter().chain(["mail"]) {
         site.add(json!({"queue": queue})).await;
@@ -375,7 +375,7 @@ async fn a_search_of_errors_does_not_spell_out_a_foreign_dependency() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_read_names_a_parent_only_in_the_own_queues() {
+async fn a_read_hides_a_parent_in_another_queue() {
     let site = start().await;
     for queue in [FOREIGN, "mail"] {
         site.add(json!({"work_id": format!("{queue}-parent"), "queue": queue})).await;
