@@ -259,7 +259,7 @@ impl Pair {
         if step.counts {
             looks::count_the_views(&self.state)?;
             let image = self.state.freeze();
-            image.stored_payloads().try_for_each(|payload| self.stored.of(payload).map(drop))?;
+            image.stored_payloads().try_for_each(|payload| self.stored.of(&payload).map(drop))?;
         }
         if let Some(twin) = &mut self.twin {
             twin.apply(step.entry.clone());

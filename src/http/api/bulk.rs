@@ -296,7 +296,7 @@ fn plan_of(on: &BulkCommand, found: &SearchResult) -> StepPlan {
 
 /// The number of dependencies that an action on this job looks at.
 fn visited_dependencies(state: &State, action: &BulkAction, job: JobNumber) -> usize {
-    let own = || state.id_of(job).map_or(0, |id| state.dependency_count(id));
+    let own = || state.id_of(job).map_or(0, |id| state.dependency_count(&id));
     match action {
         BulkAction::Change(JobChange { queue: None, .. }) => 0,
         BulkAction::Change(_) => state.move_cost(job),
@@ -380,13 +380,12 @@ async fn find(
                     next = found.last().copied();
                 }
             }
-            let is_refused = |(number, id): &(JobNumber, &JobId)| {
+            let is_refused = |(number, id): &(JobNumber, JobId)| {
                 is_skipped(state, action, id) || state.reaches_beyond(filter, *number, action)
             };
             let jobs = found.iter().filter_map(|number| Some((*number, state.id_of(*number)?)));
             let (skipped, jobs): (Vec<_>, Vec<_>) = jobs.partition(|job| is_dry && is_refused(job));
-            let ids: Vec<JobId> =
-                jobs.into_iter().take(unnamed).map(|(_, id)| id.clone()).collect();
+            let ids: Vec<JobId> = jobs.into_iter().take(unnamed).map(|(_, id)| id).collect();
             let found: Vec<_> = found.into_iter().map(|job| (job, count(job))).collect();
             (found, skipped.len(), ids, next)
         };

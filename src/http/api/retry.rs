@@ -177,7 +177,7 @@ async fn find(call: &Call, retry: &RetryJobs) -> Result<RetriableJobs, Unavailab
 /// The ids of the jobs that were found, each with the number of its dependencies.
 fn named(state: &State, search: &RetrySearch) -> Vec<(JobId, usize)> {
     let ids = search.jobs.iter().filter_map(|number| state.id_of(*number));
-    ids.map(|job| (job.clone(), state.dependency_count(job))).collect()
+    ids.map(|job| (job.clone(), state.dependency_count(&job))).collect()
 }
 
 fn how_many(state: &State, retry: &RetryJobs) -> Option<usize> {

@@ -83,7 +83,7 @@ impl State {
     ) -> bool {
         let Some(reach) = reach else { return true };
         self.jobs.get(number).is_some_and(|job| {
-            reach.has(&job.attributes.queue) && self.check_effects(reach, job, action).is_ok()
+            reach.has(&job.attributes.queue) && self.check_effects(reach, &job, action).is_ok()
         })
     }
 

@@ -74,6 +74,11 @@ impl AccessControl {
         self.token_where(|other| secret.is_same(other))
     }
 
+    /// The token with this name.
+    pub fn token_named(&self, name: &TokenName) -> Option<&Arc<TokenRecord>> {
+        self.tokens.get(name)
+    }
+
     /// Like [`AccessControl::token_of`], for another test of the hash.
     pub fn token_where(&self, is_it: impl Fn(&SecretHash) -> bool) -> Option<&Arc<TokenRecord>> {
         let found = self.tokens.values().filter(|token| is_it(&token.secret));

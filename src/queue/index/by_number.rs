@@ -1,15 +1,25 @@
 //! The jobs of the state, by number.
 
 use std::{
+    borrow::Cow,
     fmt,
     ops::{Bound, RangeBounds},
     sync::Arc,
 };
 
-use crate::{Job, JobNumber};
+use crate::{
+    Job, JobNumber, StoredPayload,
+    index::sparse_array::SparseArray64,
+    model::{
+        attributes::SharedAttributes,
+        packed_job::{PackableJob, PackedJob},
+    },
+};
 
 /// How many bits of a number choose among the children of a node.
 const BITS: u32 = 6;
+/// The list of edited jobs keeps the memory for an ordinary entry, but not that for a restored snapshot.
+const EDITED_CAPACITY_KEPT: usize = 1024;
 
 /// A map from numbers to jobs whose clone is O(1). Numbers are dense, so their digits are the path to a job: a look-up compares no
 /// keys, and reads four nodes among 16 million jobs.
@@ -19,20 +29,72 @@ pub(crate) struct JobMap {
     /// The position of the bits that choose among the root's children.
     shift: u32,
     len: usize,
+    /// The jobs that were edited since the last [`JobMap::pack_edited`].
+    edited: Vec<JobNumber>,
+}
+
+/// A job of the state, or a copy of it.
+pub(crate) type JobRef<'state> = Cow<'state, Arc<Job>>;
+
+/// A job in the form in which the map has it.
+#[derive(Clone, Copy)]
+pub(crate) enum StoredJob<'map> {
+    Whole(&'map Arc<Job>),
+    Packed(JobNumber, &'map PackedJob),
 }
 
 /// Only the root may be empty.
 #[derive(Clone)]
 enum TrieNode {
-    Leaf(SparseArray64<Arc<Job>>),
+    Leaf(Leaf),
     Branch(SparseArray64<Arc<TrieNode>>),
 }
 
-/// 64 slots, of which only those in use take memory.
-#[derive(Clone)]
-struct SparseArray64<T> {
-    used: u64,
-    items: Vec<T>,
+/// Up to 64 neighbouring jobs. Each is in one of the two arrays.
+#[derive(Clone, Default)]
+struct Leaf {
+    whole: SparseArray64<Arc<Job>>,
+    packed: SparseArray64<PackedJob>,
+}
+
+impl<'map> StoredJob<'map> {
+    #[inline]
+    pub(crate) fn unpack(self) -> JobRef<'map> {
+        match self {
+            Self::Whole(job) => Cow::Borrowed(job),
+            Self::Packed(number, job) => Cow::Owned(Arc::new(job.unpack(number))),
+        }
+    }
+
+    /// `None` for a packed job, which is completed.
+    pub(crate) fn whole(self) -> Option<&'map Arc<Job>> {
+        match self {
+            Self::Whole(job) => Some(job),
+            Self::Packed(..) => None,
+        }
+    }
+
+    pub(crate) fn attributes(self) -> &'map SharedAttributes {
+        match self {
+            Self::Whole(job) => &job.attributes,
+            Self::Packed(_, job) => &job.attributes,
+        }
+    }
+
+    pub(crate) fn number(self) -> JobNumber {
+        match self {
+            Self::Whole(job) => job.number,
+            Self::Packed(number, _) => number,
+        }
+    }
+
+    /// The job's payload, if it is stored outside the state.
+    pub(crate) fn stored_payload(self) -> Option<StoredPayload> {
+        match self {
+            Self::Whole(job) => job.payload.stored().copied(),
+            Self::Packed(_, job) => job.stored_payload(),
+        }
+    }
 }
 
 impl JobMap {
@@ -40,28 +102,66 @@ impl JobMap {
         self.len
     }
 
-    pub(crate) fn get(&self, number: JobNumber) -> Option<&Arc<Job>> {
+    #[inline]
+    pub(crate) fn get(&self, number: JobNumber) -> Option<JobRef<'_>> {
+        self.stored(number).map(StoredJob::unpack)
+    }
+
+    pub(crate) fn contains_key(&self, number: JobNumber) -> bool {
+        self.stored(number).is_some()
+    }
+
+    pub(crate) fn stored(&self, number: JobNumber) -> Option<StoredJob<'_>> {
         let (mut node, mut shift) = (self.reaches(number).then_some(&*self.root)?, self.shift);
         loop {
             match node {
-                TrieNode::Leaf(jobs) => return jobs.get(digit(number, 0)),
+                TrieNode::Leaf(leaf) => return leaf.get(number),
                 TrieNode::Branch(nodes) => node = nodes.get(digit(number, shift))?,
             }
             shift -= BITS;
         }
     }
 
-    pub(crate) fn contains_key(&self, number: JobNumber) -> bool {
-        self.get(number).is_some()
+    /// A packed job stays unpacked until [`JobMap::pack_edited`].
+    pub(crate) fn get_mut(&mut self, number: JobNumber) -> Option<&mut Arc<Job>> {
+        self.edited.push(number);
+
+        let leaf = self.leaf_mut(number)?;
+        let digit = digit(number, 0);
+        if let Some(packed) = leaf.packed.remove(digit) {
+            leaf.whole.insert(digit, Arc::new(packed.unpack(number)));
+        }
+        leaf.whole.get_mut(digit)
     }
 
-    /// Copies the nodes on the way to the job that a snapshot still shares.
-    pub(crate) fn get_mut(&mut self, number: JobNumber) -> Option<&mut Arc<Job>> {
+    /// Unpacks a job that is about to be read several times, until [`JobMap::pack_edited`].
+    pub(crate) fn unpack(&mut self, number: JobNumber) {
+        if let Some(StoredJob::Packed(..)) = self.stored(number) {
+            self.get_mut(number);
+        }
+    }
+
+    /// Packs the edited jobs that can be packed. [`crate::State::weight`] counts on that.
+    pub(crate) fn pack_edited(&mut self) {
+        while let Some(number) = self.edited.pop() {
+            let job = self.stored(number).and_then(StoredJob::whole);
+            if let Some(packed) = job.and_then(|job| PackableJob::of(job)).map(|job| job.pack())
+                && let Some(leaf) = self.leaf_mut(number)
+            {
+                leaf.whole.remove(digit(number, 0));
+                leaf.packed.insert(digit(number, 0), packed);
+            }
+        }
+        self.edited.shrink_to(EDITED_CAPACITY_KEPT);
+    }
+
+    /// Copies the nodes on the way that a snapshot still shares.
+    fn leaf_mut(&mut self, number: JobNumber) -> Option<&mut Leaf> {
         let mut shift = self.shift;
         let mut node = self.reaches(number).then_some(&mut self.root)?;
         loop {
             match Arc::make_mut(node) {
-                TrieNode::Leaf(jobs) => return jobs.get_mut(digit(number, 0)),
+                TrieNode::Leaf(leaf) => return Some(leaf),
                 TrieNode::Branch(nodes) => node = nodes.get_mut(digit(number, shift))?,
             }
             shift -= BITS;
@@ -77,13 +177,17 @@ impl JobMap {
             }
             (self.root, self.shift) = (Arc::new(TrieNode::Branch(nodes)), self.shift + BITS);
         }
+
         let (mut node, mut shift) = (&mut self.root, self.shift);
         loop {
             let digit = digit(number, shift);
             match Arc::make_mut(node) {
-                TrieNode::Leaf(jobs) => {
-                    let before = jobs.remove(digit);
-                    jobs.insert(digit, job);
+                TrieNode::Leaf(leaf) => {
+                    let before = leaf.remove(number);
+                    match PackableJob::of(&job) {
+                        Some(packable) => leaf.packed.insert(digit, packable.pack()),
+                        None => leaf.whole.insert(digit, job),
+                    }
                     self.len += usize::from(before.is_none());
                     return before;
                 }
@@ -106,35 +210,36 @@ impl JobMap {
     }
 
     /// The jobs in the order of their numbers.
-    pub(crate) fn values(&self) -> impl Iterator<Item = &Arc<Job>> {
-        self.after(Bound::Unbounded)
+    pub(crate) fn values(&self) -> impl Iterator<Item = JobRef<'_>> {
+        self.after(Bound::Unbounded).map(StoredJob::unpack)
     }
 
     /// The jobs after this bound, in the order of their numbers.
-    pub(crate) fn after(&self, bound: Bound<JobNumber>) -> impl Iterator<Item = &Arc<Job>> {
+    pub(crate) fn after(&self, bound: Bound<JobNumber>) -> impl Iterator<Item = StoredJob<'_>> {
         let range = (bound, Bound::Unbounded);
         let leaves = self.leaves(number_in(bound).unwrap_or(0), Direction::Up);
-        leaves.flatten().skip_while(move |job| !range.contains(&job.number))
+        let jobs = leaves.flat_map(|(first, leaf)| leaf.jobs(first));
+        jobs.skip_while(move |job| !range.contains(&job.number()))
     }
 
     /// The jobs before this bound, the highest number first.
-    pub(crate) fn before(&self, bound: Bound<JobNumber>) -> impl Iterator<Item = &Arc<Job>> {
+    pub(crate) fn before(&self, bound: Bound<JobNumber>) -> impl Iterator<Item = StoredJob<'_>> {
         let range = (Bound::Unbounded, bound);
         let leaves = self.leaves(number_in(bound).unwrap_or(u64::MAX), Direction::Down);
-        let jobs = leaves.flat_map(|jobs| jobs.iter().rev());
-        jobs.skip_while(move |job| !range.contains(&job.number))
+        let jobs = leaves.flat_map(|(first, leaf)| leaf.jobs(first).rev());
+        jobs.skip_while(move |job| !range.contains(&job.number()))
     }
 
-    /// The jobs of each leaf, from the leaf that would have this number on.
-    fn leaves(&self, from: u64, direction: Direction) -> impl Iterator<Item = &[Arc<Job>]> {
+    /// Each leaf with its lowest possible number, from the leaf that would have the number `from` on.
+    fn leaves(&self, from: u64, direction: Direction) -> impl Iterator<Item = (u64, &Leaf)> {
         let mut from = Some(from);
         std::iter::from_fn(move || {
-            let (first, jobs) = self.root.leaf_from(0, self.shift, from?, direction)?;
+            let (first, leaf) = self.root.leaf_from(0, self.shift, from?, direction)?;
             from = match direction {
                 Direction::Up => first.checked_add(1 << BITS),
                 Direction::Down => first.checked_sub(1),
             };
-            Some(jobs)
+            Some((first, leaf))
         })
     }
 
@@ -153,7 +258,7 @@ enum Direction {
 impl TrieNode {
     fn empty_at(shift: u32) -> Self {
         if shift == 0 {
-            Self::Leaf(SparseArray64::default())
+            Self::Leaf(Leaf::default())
         } else {
             Self::Branch(SparseArray64::default())
         }
@@ -161,15 +266,15 @@ impl TrieNode {
 
     fn is_empty(&self) -> bool {
         match self {
-            Self::Leaf(jobs) => jobs.used == 0,
-            Self::Branch(nodes) => nodes.used == 0,
+            Self::Leaf(leaf) => leaf.whole.is_empty() && leaf.packed.is_empty(),
+            Self::Branch(nodes) => nodes.is_empty(),
         }
     }
 
     fn remove(&mut self, number: JobNumber, shift: u32) -> Option<Arc<Job>> {
         let digit = digit(number, shift);
         match self {
-            Self::Leaf(jobs) => jobs.remove(digit),
+            Self::Leaf(leaf) => leaf.remove(number),
             Self::Branch(nodes) => {
                 let node = Arc::make_mut(nodes.get_mut(digit)?);
                 let job = node.remove(number, shift - BITS);
@@ -189,7 +294,7 @@ impl TrieNode {
         shift: u32,
         from: u64,
         direction: Direction,
-    ) -> Option<(u64, &[Arc<Job>])> {
+    ) -> Option<(u64, &Leaf)> {
         let (own, wanted) = (first >> shift >> BITS, from >> shift >> BITS);
         let is_passed = match direction {
             Direction::Up => own < wanted,
@@ -197,7 +302,7 @@ impl TrieNode {
         };
         match self {
             _ if is_passed => None,
-            Self::Leaf(jobs) => Some((first, &jobs.items)),
+            Self::Leaf(leaf) => Some((first, leaf)),
             Self::Branch(nodes) => {
                 let below = |digit: u32| {
                     let node = nodes.get(digit)?;
@@ -213,49 +318,26 @@ impl TrieNode {
     }
 }
 
-impl<T> SparseArray64<T> {
-    fn has(&self, digit: u32) -> bool {
-        self.used >> digit & 1 == 1
-    }
-
-    fn position_of(&self, digit: u32) -> usize {
-        // Most nodes have no gaps, and the baseline of x86-64 has no instruction that counts bits.
-        if digit <= self.used.trailing_ones() {
-            return digit as usize;
+impl Leaf {
+    fn get(&self, number: JobNumber) -> Option<StoredJob<'_>> {
+        let digit = digit(number, 0);
+        match self.whole.get(digit) {
+            Some(job) => Some(StoredJob::Whole(job)),
+            None => self.packed.get(digit).map(|job| StoredJob::Packed(number, job)),
         }
-        (self.used & ((1 << digit) - 1)).count_ones() as usize
     }
 
-    fn get(&self, digit: u32) -> Option<&T> {
-        self.has(digit).then(|| &self.items[self.position_of(digit)])
-    }
-
-    fn get_mut(&mut self, digit: u32) -> Option<&mut T> {
-        let position = self.has(digit).then(|| self.position_of(digit))?;
-        self.items.get_mut(position)
-    }
-
-    /// Requires that the slot is free.
-    fn insert(&mut self, digit: u32, item: T) {
-        self.items.insert(self.position_of(digit), item);
-        self.used |= 1 << digit;
-    }
-
-    fn remove(&mut self, digit: u32) -> Option<T> {
-        let item =
-            self.has(digit).then(|| self.position_of(digit)).map(|at| self.items.remove(at))?;
-        self.used &= !(1 << digit);
-        // A job that stays long after its neighbours must not keep their memory.
-        if self.items.len() * 8 <= self.items.capacity() {
-            self.items.shrink_to_fit();
+    fn remove(&mut self, number: JobNumber) -> Option<Arc<Job>> {
+        let digit = digit(number, 0);
+        match self.packed.remove(digit) {
+            Some(job) => Some(Arc::new(job.unpack(number))),
+            None => self.whole.remove(digit),
         }
-        Some(item)
     }
-}
 
-impl<T> Default for SparseArray64<T> {
-    fn default() -> Self {
-        Self { used: 0, items: Vec::new() }
+    /// `first` is the lowest number that the leaf could have.
+    fn jobs(&self, first: u64) -> impl DoubleEndedIterator<Item = StoredJob<'_>> {
+        (0..1 << BITS).filter_map(move |digit| self.get(JobNumber(first | digit)))
     }
 }
 
@@ -303,45 +385,46 @@ mod tests {
     fn jobs_behave_like_an_ordinary_map_and_a_clone_stays_as_it_was() {
         let mut bench = Fixture::new();
         bench.add(job("a")).unwrap();
-        let sample = Arc::clone(bench.state.job_numbered(JobNumber(0)));
+        let waiting = bench.state.job_numbered(JobNumber(0)).into_owned();
+        let grant = bench.claim();
+        bench.complete(&grant).unwrap();
+        let completed = bench.state.job_numbered(JobNumber(0)).into_owned();
+        assert!(PackableJob::of(&completed).is_some());
+
         let mut random = StdRng::seed_from_u64(1);
         let (mut jobs, mut model) = (JobMap::default(), BTreeSet::new());
         let mut frozen = (jobs.clone(), model.clone());
-        let number_of = |job: &Arc<Job>| job.number;
+        let number_of = |job: JobRef<'_>| job.number;
         for round in 0..6_000 {
             let far = [0, 4_000, 262_000, 1 << 40, u64::MAX - 199];
             let number = far[random.random_range(0..=round / 1_200)] + random.random_range(0..200);
             let number = JobNumber(number);
             if random.random_ratio(if round / 500 % 2 == 0 { 3 } else { 8 }, 10) {
-                let job = Arc::new(Job { number, ..Job::clone(&sample) });
+                let sample = if random.random_ratio(1, 2) { &waiting } else { &completed };
+                let job = Arc::new(Job { number, ..Job::clone(sample) });
                 assert_eq!(jobs.insert(number, job).is_none(), model.insert(number));
             } else {
                 assert_eq!(jobs.remove(number).is_some(), model.remove(&number));
             }
             assert_eq!(jobs.get(number).map(number_of), model.get(&number).copied());
             assert_eq!(jobs.get_mut(number).is_some(), model.contains(&number));
+            if round % 3 == 0 {
+                jobs.pack_edited();
+            }
             assert_eq!(jobs.len(), model.len());
             let bound =
                 if round % 2 == 0 { Bound::Excluded(number) } else { Bound::Included(number) };
             let none = Bound::Unbounded;
-            assert!(jobs.after(bound).map(number_of).eq(model.range((bound, none)).copied()));
+            let after = model.range((bound, none)).copied();
+            assert!(jobs.after(bound).map(StoredJob::number).eq(after));
             let before = model.range((none, bound)).rev().copied();
-            assert!(jobs.before(bound).map(number_of).eq(before));
+            assert!(jobs.before(bound).map(StoredJob::number).eq(before));
             if round % 100 == 0 {
                 assert!(frozen.0.values().map(number_of).eq(frozen.1.iter().copied()));
-                assert!(frozen.0.before(none).map(number_of).eq(frozen.1.iter().rev().copied()));
+                let descending = frozen.1.iter().rev().copied();
+                assert!(frozen.0.before(none).map(StoredJob::number).eq(descending));
                 frozen = (jobs.clone(), model.clone());
             }
         }
-    }
-
-    // A node that was copied for a snapshot has any capacity, not only powers of two.
-    #[test]
-    fn a_copied_node_gives_its_memory_back() {
-        let mut slots = SparseArray64::default();
-        (0..63).for_each(|digit| slots.insert(digit, digit));
-        let mut copy = slots.clone();
-        (1..63).for_each(|digit| _ = copy.remove(digit));
-        assert!(copy.items.capacity() < 8, "{}", copy.items.capacity());
     }
 }

@@ -130,7 +130,7 @@ impl Indexes {
             indexes.enter_cancelled_parent(parent);
         }
         for job in state.jobs.values() {
-            indexes.add(job, state.queues.get(&job.attributes.queue));
+            indexes.add(&job, state.queues.get(&job.attributes.queue));
         }
         for (number, tombstone) in state.tombstones.iter() {
             indexes.places.insert_tombstone(&tombstone.id, number);
@@ -212,13 +212,13 @@ impl Indexes {
         for id in self.dependents.awaited() {
             match job_of(&id) {
                 None => self.dependents.on_gone(&id),
-                Some(job) if job.state().is_terminal() => self.dependents.on_end(job),
+                Some(job) if job.state().is_terminal() => self.dependents.on_end(&job),
                 Some(_) => {}
             }
         }
         for head in self.groups.heads_held_back() {
             if let Some(job) = jobs.get(head) {
-                self.ready.remove(job);
+                self.ready.remove(&job);
             }
         }
     }

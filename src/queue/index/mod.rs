@@ -15,5 +15,6 @@ pub(crate) mod interner;
 pub(crate) mod keyed_job_set;
 pub(crate) mod limited_queues;
 pub(crate) mod ready;
+pub(crate) mod sparse_array;
 pub(crate) mod timers;
 pub(crate) mod tombstones;

@@ -26,6 +26,7 @@ fn check_family(state: &State, parent: JobNumber, family: &Family) -> Result<(),
         format!("the sets of {parent:?} are empty or out of order")
     })?;
     let job = state.jobs.get(parent);
+    let job = job.as_deref();
     let is_whole = job.is_none_or(|job| {
         (job.state() == JobState::Scheduled || job.state().is_terminal())
             && family.live().count() == 1

@@ -75,10 +75,10 @@ impl State {
         let job = self.job_numbered(number);
         if self.version >= Version::SEVENTH && (job.ages() || job.marks().dead_letter_of.is_some())
         {
-            let max_age_ms = self.max_age_of(job);
+            let max_age_ms = self.max_age_of(&job);
             self.set_deadline(
                 number,
-                self.due_at(job).zip(max_age_ms).map(|(due, ms)| due.after(ms)),
+                self.due_at(&job).zip(max_age_ms).map(|(due, ms)| due.after(ms)),
                 max_age_ms,
             );
         }
@@ -88,8 +88,8 @@ impl State {
     pub(crate) fn extend_age(&mut self, number: JobNumber) {
         let job = self.job_numbered(number);
         if job.ages() {
-            let max_age_ms = self.max_age_of(job);
-            let restarted = self.due_at(job).zip(max_age_ms).map(|(due, ms)| due.after(ms));
+            let max_age_ms = self.max_age_of(&job);
+            let restarted = self.due_at(&job).zip(max_age_ms).map(|(due, ms)| due.after(ms));
             self.set_deadline(number, later(job.expires_at(), restarted), max_age_ms);
         }
     }
@@ -102,15 +102,15 @@ impl State {
         if job.attempts_used > u32::from(may_be_prefetched) {
             return;
         }
-        let due = self.end_of_delay(add.delay).max(self.due_at(job).unwrap_or_default());
+        let due = self.end_of_delay(add.delay).max(self.due_at(&job).unwrap_or_default());
         let of_add = match (add.expires_in_ms, add.max_attempts) {
             (Some(ms), _) => Some(self.promised_clock().after(ms)),
             // Without its deadline, a job that ages would fall back to the queue's few attempts.
             (None, Some(_)) if !job.ages() => None,
-            (None, _) => self.max_age_of(job).map(|ms| due.after(ms)),
+            (None, _) => self.max_age_of(&job).map(|ms| due.after(ms)),
         };
         // With the lower of the two ages, a raised maximum age extends the deadline enough for both.
-        let max_age_ms = job.marks().max_age_ms.into_iter().chain(self.max_age_of(job)).min();
+        let max_age_ms = job.marks().max_age_ms.into_iter().chain(self.max_age_of(&job)).min();
         self.set_deadline(
             number,
             later(job.expires_at(), of_add),
@@ -133,9 +133,9 @@ impl State {
             return false;
         }
         // Version 6 gave blocked jobs a deadline.
-        let is_blocked = self.version >= Version::SEVENTH && self.due_at(job).is_none();
+        let is_blocked = self.version >= Version::SEVENTH && self.due_at(&job).is_none();
         let (now, max_age_ms) =
-            (self.promised_clock(), self.max_age_of(job).filter(|_| !is_blocked));
+            (self.promised_clock(), self.max_age_of(&job).filter(|_| !is_blocked));
         let at = max_age_ms.map(|ms| match job.expires_at().zip(job.marks().max_age_ms) {
             Some((at, before_ms)) => at.after(ms.saturating_sub(before_ms)),
             None => self.end_of_delay(Delay::Until(job.added_at.after(ms))),

@@ -40,13 +40,13 @@ impl State {
         number: JobNumber,
     ) -> Option<JobId> {
         let job = self.jobs.get(number)?;
-        let state = self.state_now(job);
+        let state = self.state_now(&job);
         let is_valid = can_apply(&on.action, state, self.version)
             && self.is_within(reach, number, &on.action)
             && (on.states.is_empty() || on.states.contains(&state));
         let is_retry =
             matches!(on.action, BulkAction::Retry | BulkAction::RetryIgnoringDependencies);
-        let is_unsafe = is_retry && self.is_unsafe_in_bulk(job);
+        let is_unsafe = is_retry && self.is_unsafe_in_bulk(&job);
         (is_valid && !is_unsafe).then(|| job.id.clone())
     }
 

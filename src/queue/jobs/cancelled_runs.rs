@@ -143,7 +143,7 @@ impl State {
         for line in lines {
             let Some(head) = self.indexes.groups.head_of(line) else { continue };
             let job = self.jobs.get(head).expect("indexes contain only jobs of the state");
-            self.indexes.ready.remove(job);
+            self.indexes.ready.remove(&job);
         }
     }
 
@@ -214,7 +214,7 @@ impl State {
             // A purged job tells its dependents when it is cleared.
             let stored = self.jobs.get(found.number).filter(|job| job.state().is_terminal());
             if let Some(job) = stored {
-                self.indexes.dependents.on_end(job);
+                self.indexes.dependents.on_end(&job);
             }
         }
 

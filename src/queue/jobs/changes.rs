@@ -117,7 +117,7 @@ impl State {
         change: &JobChange,
         by: Option<&Arc<str>>,
     ) -> Option<Edit> {
-        let what = changed_attributes(self.job_numbered(number), change);
+        let what = changed_attributes(&self.job_numbered(number), change);
         (!what.is_empty()).then(|| Edit { at: self.wall, by: by.cloned(), what })
     }
 
@@ -199,7 +199,7 @@ impl State {
             is_local: job.attributes.is_local,
             marks: marks.kept(),
         };
-        let tags = (!change.tags.is_empty()).then(|| tags_after(job, change));
+        let tags = (!change.tags.is_empty()).then(|| tags_after(&job, change));
         // Version 6 keeps the later deadline. Later versions restart the age after the change.
         let too_old_at = (queue != before && !job.state().is_terminal())
             .then(|| self.too_old_at(self.queues.get(&queue), Delay::None))
@@ -237,7 +237,7 @@ impl State {
         self.rev.0 += 1;
         let job = self.job_numbered(number);
         if change.delay.is_none() && !job.state().is_terminal() {
-            changes.extend(self.indexes.change_of(job));
+            changes.extend(self.indexes.change_of(&job));
         }
         self.restart_delay(number, change, changes);
     }

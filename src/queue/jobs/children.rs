@@ -66,8 +66,8 @@ impl State {
         let error_bytes = if self.is_short { SHORT_ERROR_BYTES } else { CHILD_ERROR_BYTES };
         let mut text = match end {
             Some(EndState::Completed) => job.report().and_then(|report| report.result.clone()),
-            Some(EndState::Failed) if was_lost(job) => Some(Bytes::from_static(LOST.as_bytes())),
-            Some(EndState::Failed) => error_of(job).map(|error| {
+            Some(EndState::Failed) if was_lost(&job) => Some(Bytes::from_static(LOST.as_bytes())),
+            Some(EndState::Failed) => error_of(&job).map(|error| {
                 Bytes::copy_from_slice(error[..error.floor_char_boundary(error_bytes)].as_bytes())
             }),
             _ => None,
@@ -77,7 +77,7 @@ impl State {
         let is_omitted = end == Some(EndState::Completed) && text.take_if(exceeds).is_some();
         let is_text = end == Some(EndState::Completed)
             && self.version >= Version::NINTH
-            && is_result_text(job);
+            && is_result_text(&job);
         let flags =
             (ChildRow::OMITTED * u8::from(is_omitted)) | (ChildRow::AS_TEXT * u8::from(is_text));
         let (before, after, result_bytes) = self.edit_row(key, |row| {
@@ -108,7 +108,7 @@ impl State {
         let is_signalled =
             set.is_over() && wait.status(self.promised_clock()) != WaitStatus::TimedOut;
         let is_waiting =
-            job.current_wait().is_some_and(|it| it.name == name) && self.purged_as(job).is_none();
+            job.current_wait().is_some_and(|it| it.name == name) && self.purged_as(&job).is_none();
         let is_batch = self.is_batch(id.parent);
         // The children's places are free for the items that a full queue has refused.
         let can_continue = set.counts.unfinished == 0
@@ -120,7 +120,7 @@ impl State {
                 .last()
                 .and_then(|it| it.ended.as_ref())
                 .is_some_and(|it| it.how == AttemptEnd::Released);
-        if can_continue && self.version >= Version::NINTH && self.purged_as(job).is_none() {
+        if can_continue && self.version >= Version::NINTH && self.purged_as(&job).is_none() {
             self.deliver(id.parent, true, changes, |_| {});
         } else if is_signalled != wait.signal.is_some() {
             self.deliver(id.parent, is_signalled && is_waiting && !is_batch, changes, |saved| {
@@ -161,8 +161,8 @@ impl State {
 
     /// Cancels the children that a parent waits for, if their deadline has passed. The parent may not run for a long time.
     pub(super) fn cancel_late_children(&mut self, parent: JobNumber) {
-        let wait = self.job_numbered(parent).current_wait();
-        let late = wait.filter(|wait| {
+        let job = self.job_numbered(parent);
+        let late = job.current_wait().filter(|wait| {
             self.version >= Version::NINTH
                 && wait.status(self.promised_clock()) == WaitStatus::TimedOut
         });
@@ -176,7 +176,7 @@ impl State {
     fn may_unread(&self, id: SetId, set: &ChildSet) -> bool {
         let parent = self.job_numbered(id.parent);
         self.version >= Version::NINTH
-            && self.state_now(parent).is_terminal()
+            && self.state_now(&parent).is_terminal()
             && set.is_reopened_after(parent.last_token())
             && self.set_of_child(id.parent).is_none_or(|(_, above)| !above.is_read)
     }

@@ -51,7 +51,8 @@ impl FoundJobOrTombstone<'_> {
 impl State {
     /// The queue to which a dead letter would move back. `None` for other jobs, and if that queue was deleted.
     pub fn source_of(&self, number: JobNumber) -> Option<&QueueName> {
-        self.jobs.get(number)?.dead_letter_of().filter(|source| self.existing(source).is_ok())
+        let source = self.jobs.stored(number)?.attributes().marks.as_ref()?.dead_letter_of.as_ref();
+        source.filter(|source| self.existing(source).is_ok())
     }
 
     /// Whether a job is a dead letter from a matching queue. With a token, that attempt must not be one of the dead letter.

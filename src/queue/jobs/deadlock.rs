@@ -6,7 +6,10 @@
 
 use std::{collections::BTreeMap, mem, ops::Bound};
 
-use crate::{Job, JobNumber, JobState, QueueName, Rejection, State, Version};
+use crate::{
+    JobNumber, JobState, QueueName, Rejection, State, Version,
+    index::by_number::{JobRef, StoredJob},
+};
 
 /// The most jobs of one add.
 const BATCH_JOBS_MAX: usize = 1000;
@@ -42,14 +45,14 @@ impl State {
     }
 
     /// The jobs that were added with this one, in their order. Empty if a move can't give the job new neighbours in a group.
-    fn batch_to_check(&self, number: JobNumber) -> Vec<&Job> {
+    fn batch_to_check(&self, number: JobNumber) -> Vec<JobRef<'_>> {
         let job = self.job_numbered(number);
         if self.version < Version::EIGHTH || !job.attributes.is_local || job.group().is_none() {
             return Vec::new();
         }
-        let came_with = |other: &&Job| other.added_at == job.added_at;
-        let earlier = self.jobs.before(Bound::Excluded(number)).map(|it| &**it);
-        let later = self.jobs.after(Bound::Included(number)).map(|it| &**it);
+        let came_with = |other: &JobRef<'_>| other.added_at == job.added_at;
+        let earlier = self.jobs.before(Bound::Excluded(number)).map(StoredJob::unpack);
+        let later = self.jobs.after(Bound::Included(number)).map(StoredJob::unpack);
         let mut batch: Vec<_> = earlier.take(BATCH_JOBS_MAX).take_while(came_with).collect();
         batch.reverse();
         batch.extend(later.take(BATCH_JOBS_MAX).take_while(came_with));
@@ -58,7 +61,7 @@ impl State {
 }
 
 /// Whether dependencies and groups lead from a job back to itself, once it is in this queue.
-fn waits_for_itself(batch: &[&Job], moved: JobNumber, queue: &QueueName) -> bool {
+fn waits_for_itself(batch: &[JobRef<'_>], moved: JobNumber, queue: &QueueName) -> bool {
     let start = batch.partition_point(|job| job.number < moved);
     let (mut unmet, mut last_of_line) = (BTreeMap::new(), BTreeMap::new());
     let mut predecessors = vec![Vec::new(); batch.len()];

@@ -320,7 +320,7 @@ impl State {
         }
         let ended_as = self.state_of_dependency(&dependency).unwrap_or(JobState::Failed);
         let job = self.job_numbered(number);
-        match status_after(job, &dependency, ended_as) {
+        match status_after(&job, &dependency, ended_as) {
             DependencyStatus::Failed(reason) => {
                 let failed = self.ending(EndState::Failed);
                 self.transition(number, changes, |job| {
@@ -337,7 +337,7 @@ impl State {
                 }
             }
             DependencyStatus::Met => {
-                let freed = self.phase_after_dependencies(job);
+                let freed = self.phase_after_dependencies(&job);
                 self.transition(number, changes, |job| {
                     job.meet_all();
                     job.phase = freed;

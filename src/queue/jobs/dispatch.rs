@@ -82,7 +82,7 @@ impl State {
             let grant = self.grant(next.number(), claim, arguments, changes);
             if self.indexes.ready.has_shares() {
                 let served = self.jobs.get(next.number()).expect("the job was just leased");
-                self.indexes.ready.note_served(served, &claim.work_types, !capacity.is_empty());
+                self.indexes.ready.note_served(&served, &claim.work_types, !capacity.is_empty());
             }
             if !capacity.is_empty() {
                 comparisons += self.restart_search(claim, &grant.queue, &mut search);
@@ -174,7 +174,7 @@ impl State {
         self.indexes.remember(number, token, claim);
         let mut grant = grant.expect("the job was just leased");
         if !is_plain {
-            self.complete_grant(&mut grant, self.job_numbered(number));
+            self.complete_grant(&mut grant, &self.job_numbered(number));
         }
         grant
     }

@@ -47,7 +47,8 @@ impl State {
         // Clients may still read the results of jobs that have just ended. So these stay for 1/3600 of the default retention: 1 s.
         let before = self.default_end_at_age(self.limits.retention_ms / 3_600);
         if let Some(number) = self.indexes.timers.first_to_leave(before) {
-            if self.is_needed(number) || self.has_fresh_rows(self.job_numbered(number)) {
+            self.jobs.unpack(number);
+            if self.is_needed(number) || self.has_fresh_rows(&self.job_numbered(number)) {
                 self.retain_anew(number);
             } else if !self.is_short && self.is_kept_for_parent(number) {
                 // A parent may have a million, which must not be due again in a second.
@@ -75,7 +76,8 @@ impl State {
     /// Keeps the result of a job that leaves before the end of its retention, under the job's tombstone.
     pub(crate) fn keep_remains(&mut self, number: JobNumber, tombstone: TombstoneNumber) {
         let job = self.job_numbered(number);
-        if let Some(remains) = job.retained_until().and_then(|until| RetainedResult::of(job, until))
+        if let Some(remains) =
+            job.retained_until().and_then(|until| RetainedResult::of(&job, until))
         {
             self.enter_remains(tombstone, remains);
         }

@@ -170,10 +170,10 @@ impl State {
         changes: &mut Vec<Change>,
     ) {
         let job = self.job_numbered(number);
-        let fate = if self.is_free_attempt(job) {
+        let fate = if self.is_free_attempt(&job) {
             RetryDecision::Resumes
         } else {
-            self.retry_decision(job, true)
+            self.retry_decision(&job, true)
         };
 
         let Loss { wait_ms, error } = self.judge_loss(number, &fate, None, changes);
@@ -184,7 +184,7 @@ impl State {
 
     fn wake(&mut self, number: JobNumber, changes: &mut Vec<Change>) {
         // The jobs for which it was spared may have been cancelled meanwhile.
-        if self.ends_as_superseded(self.job_numbered(number)) {
+        if self.ends_as_superseded(&self.job_numbered(number)) {
             return self.cancel_job(number, changes);
         }
         self.cancel_late_children(number);
@@ -207,7 +207,8 @@ impl State {
     fn tombstone_next(&mut self) -> bool {
         let due = self.indexes.timers.due_to_reap(self.clock, &self.retention);
         let Some(number) = due.filter(|_| self.can_add_tombstones()) else { return false };
-        if self.becomes_dead_letter(self.job_numbered(number)) {
+        self.jobs.unpack(number);
+        if self.becomes_dead_letter(&self.job_numbered(number)) {
             self.keep_dead_letter(number);
         } else if self.is_needed(number) || self.is_kept_for_parent(number) {
             self.retain_anew(number);
@@ -250,7 +251,7 @@ impl State {
                 self.keep_remains(number, self.tombstones.next());
             }
         }
-        let tombstone = Tombstone::of(self.job_numbered(number), until, self.version);
+        let tombstone = Tombstone::of(&self.job_numbered(number), until, self.version);
         let tombstone = tombstone.expect("only finished jobs leave the state");
         self.remove_finished(number);
         self.enter_tombstone(&tombstone);

@@ -49,7 +49,7 @@ impl State {
         }
         job.check_writable()?;
 
-        let uncalled = report.as_ref().map(|run| self.uncalled(job, holding.token, run));
+        let uncalled = report.as_ref().map(|run| self.uncalled(&job, holding.token, run));
         let missed = uncalled.as_ref().and_then(|calls| calls.first_missed.clone());
         let is_exempt =
             next.name().zip(report.as_ref()).is_some_and(|(name, run)| run.is_changed(name));
@@ -57,7 +57,7 @@ impl State {
             Some(name) if !is_exempt && !job.has_begun(next) => {
                 Some(PathObstacle::Missed(name.clone()))
             }
-            _ => self.interrupted_step(job, holding.token, next).map(PathObstacle::Interrupted),
+            _ => self.interrupted_step(&job, holding.token, next).map(PathObstacle::Interrupted),
         };
 
         let verdict = match obstacle {
@@ -178,8 +178,8 @@ impl State {
         {
             return Ok(());
         }
-        self.check_saved_limits(job, known.is_none(), "", 0)?;
-        let is_only_attempt = self.has_one_attempt(job, max_attempts);
+        self.check_saved_limits(&job, known.is_none(), "", 0)?;
+        let is_only_attempt = self.has_one_attempt(&job, max_attempts);
 
         self.start(holding, changes)?;
         self.rev.0 += 1;

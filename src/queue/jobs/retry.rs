@@ -179,7 +179,7 @@ impl State {
         });
         let job = self.job_numbered(number);
         let RetriedDependencies { unmet, completed, .. } = match dependencies {
-            Dependencies::Await => self.retried_dependencies(job),
+            Dependencies::Await => self.retried_dependencies(&job),
             Dependencies::Ignore => RetriedDependencies::default(),
         };
         let run_at = job.phase.kept_delay().or(job.phase.run_at()).filter(|at| *at > self.wall);
@@ -187,7 +187,7 @@ impl State {
             self.phase_after(Delay::For(WAIT_TIMEOUT_MS_MAX))
         } else if unmet.is_empty() {
             run_at.map(WakeTime::Wall).map_or(Phase::Pending, Phase::Scheduled)
-        } else if self.waits_for_failed(job) {
+        } else if self.waits_for_failed(&job) {
             run_at.map_or(Phase::PutBack, Phase::PutBackUntil)
         } else {
             Phase::Blocked(run_at.map(WakeTime::Wall))

@@ -46,10 +46,10 @@ impl State {
                 return;
             }
             let job = self.job_numbered(number);
-            if self.gone_dependency(job).is_some()
+            if self.gone_dependency(&job).is_some()
                 || job.has_unsaved_outcomes()
-                || self.family_refusal(job).is_some()
-                || self.is_unsafe_in_bulk(job)
+                || self.family_refusal(&job).is_some()
+                || self.is_unsafe_in_bulk(&job)
                 || !self.is_within(search.reach.as_ref(), number, &BulkAction::Retry)
                 || room.check_size(0, job.size()).is_err()
             {

@@ -106,7 +106,7 @@ impl State {
         }
         let error_bytes = job.workflow().error(&name).map(|error| error.message.len());
         job.check_writable()?;
-        self.check_saved_limits(job, error_bytes.is_none(), &value, error_bytes.unwrap_or(0))?;
+        self.check_saved_limits(&job, error_bytes.is_none(), &value, error_bytes.unwrap_or(0))?;
         self.start(holding, changes)?;
         self.job_mut(number).flag_last_attempt(AttemptFlags::ADVANCED);
         self.rev.0 += 1;
@@ -142,7 +142,7 @@ impl State {
             return Err(job.refusal(SavedRefusal::CheckpointNumber(last)));
         }
         job.check_writable()?;
-        self.check_saved_limits(job, false, &value, replaced_bytes)?;
+        self.check_saved_limits(&job, false, &value, replaced_bytes)?;
         self.start(holding, changes)?;
         if !is_same {
             self.job_mut(number).flag_last_attempt(AttemptFlags::ADVANCED);

@@ -156,14 +156,14 @@ impl State {
             NewOrRepeatedCall::Repeated(reply) => return Ok(reply),
         };
         let job = self.job_numbered(number);
-        if fail.retry == Retry::WorkerGone && self.is_free_attempt(job) {
+        if fail.retry == Retry::WorkerGone && self.is_free_attempt(&job) {
             self.lose_lease(number, AttemptEnd::WorkerDown, changes);
             return Ok(CommandReply::Retrying { once: CallEffect::First, run_at: self.wall });
         }
         let fate = match fail.retry {
             Retry::NeverInPlace => RetryDecision::Fails,
-            Retry::Interrupted if self.is_free_attempt(job) => RetryDecision::Resumes,
-            retry => self.retry_decision(job, retry != Retry::Never),
+            Retry::Interrupted if self.is_free_attempt(&job) => RetryDecision::Resumes,
+            retry => self.retry_decision(&job, retry != Retry::Never),
         };
         let wait_ms = match (&fate, fail.retry) {
             (RetryDecision::Moves(_) | RetryDecision::Resumes, _)
@@ -282,11 +282,11 @@ impl State {
         let restarts_age = self.version >= Version::EIGHTH
             && !is_unstarted
             && (delay_ms == 0 && job.last_attempt_has(AttemptFlags::ADVANCED)
-                || self.had_step_backoff(job)
+                || self.had_step_backoff(&job)
                 || awaits_children);
         let phase = if job.has_unsaved_outcomes() {
             self.ending(EndState::Failed)
-        } else if self.ends_as_superseded(job) {
+        } else if self.ends_as_superseded(&job) {
             self.ending(EndState::Cancelled)
         } else if job.expires_at().is_some_and(is_due) {
             // A claim in this entry must not get it.
@@ -338,7 +338,7 @@ impl State {
         match number {
             _ if state == JobState::Cancelled => Ok(CommandReply::Cancelled(CallEffect::Duplicate)),
             Some(number) if !state.is_terminal() => {
-                self.check_cascade(self.job_numbered(number))?;
+                self.check_cascade(&self.job_numbered(number))?;
                 self.cancel_job(number, changes);
                 Ok(CommandReply::Cancelled(CallEffect::First))
             }

@@ -42,7 +42,7 @@ impl State {
 
     #[cold]
     fn keep_last_attempt(&mut self, number: JobNumber) {
-        for attempt in self.jobs.get(number).into_iter().flat_map(|job| &job.attempts) {
+        for attempt in self.jobs.get(number).iter().flat_map(|job| &job.attempts) {
             self.indexes.forget(number, attempt);
         }
         self.resize(number, |job| {

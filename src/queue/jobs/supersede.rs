@@ -35,7 +35,7 @@ impl State {
         for number in jobs {
             self.mark(number, |marks| marks.is_superseded = true);
             let job = self.job_numbered(number);
-            if job.lease().is_none() && self.ends_as_superseded(job) {
+            if job.lease().is_none() && self.ends_as_superseded(&job) {
                 self.cancel_job(number, changes);
             }
         }
@@ -81,7 +81,7 @@ impl State {
         });
         // A prefetched job gets the delay when its worker releases it.
         let job = self.job_numbered(heir);
-        if job.lease().is_none() && self.due_at(job).is_some_and(|due| due < end) {
+        if job.lease().is_none() && self.due_at(&job).is_some_and(|due| due < end) {
             let phase = self.phase_after(Delay::For(delay_ms));
             self.transition(heir, changes, |job| job.phase = phase);
             self.extend_age(heir);

@@ -109,7 +109,7 @@ impl State {
 
     #[cold]
     fn replace_needs(&mut self, number: JobNumber, needs: Needs) {
-        let before = Arc::clone(self.job_numbered(number));
+        let before = self.job_numbered(number).into_owned();
         if let Some(worker) = before.holder() {
             self.indexes.loads.free(worker, &before);
             self.indexes.distinct_needs.leave(&before);
@@ -129,8 +129,8 @@ impl State {
 
         if let Some(worker) = before.holder() {
             let after = self.jobs.get(number).expect("the job was just edited");
-            self.indexes.loads.take(worker, after);
-            self.indexes.distinct_needs.enter(after);
+            self.indexes.loads.take(worker, &after);
+            self.indexes.distinct_needs.enter(&after);
         }
     }
 }

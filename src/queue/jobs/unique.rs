@@ -200,7 +200,7 @@ impl State {
             let job = self.job_numbered(self.indexes.uniques.jobs.range(range).next_back()?.2);
             last = if job.key() != Some(key) {
                 JobNumber(job.number.0.checked_sub(1)?)
-            } else if let Some(purge) = self.purge_over(job) {
+            } else if let Some(purge) = self.purge_over(&job) {
                 // The purge covers all older jobs too, however many they are, except those that it spares.
                 *purge.spared.range(..job.number).next_back()?
             } else {

@@ -57,7 +57,7 @@ impl State {
         let number = self.leased_job(holding)?;
         let (job, now) = (self.job_numbered(number), self.promised_clock());
         let receive = workflow.filter(|it| !it.topics.is_empty());
-        let set = self.check_set_wait(job, name, receive.is_some())?;
+        let set = self.check_set_wait(&job, name, receive.is_some())?;
         if let Some(known) = &known
             && known.status(now) != WaitStatus::Waiting
             && (known.is_read || job.check_writable().is_err() && receive.is_none())
@@ -82,7 +82,7 @@ impl State {
             let signal = saved.signal_of_topics(&call.topics).filter(|_| takes_signals);
             signal.map(|signal| &*signal.value).or_else(|| saved.next_value(call, deadline))
         });
-        self.check_saved_limits(job, is_new, value.unwrap_or_default(), 0)?;
+        self.check_saved_limits(&job, is_new, value.unwrap_or_default(), 0)?;
 
         let is_by_name = takes_signals && receive.is_none() && set.is_none() && !is_sleep;
         let mut named_message = None;
@@ -90,7 +90,7 @@ impl State {
             named_message = job.saved().and_then(|saved| saved.message_named(name, deadline));
         }
         if let Some(position) = named_message {
-            self.check_signal_limits(job, false, &job.workflow().messages[position].value)?;
+            self.check_signal_limits(&job, false, &job.workflow().messages[position].value)?;
         }
 
         let is_over = deadline <= now || known.as_ref().is_some_and(|known| known.signal.is_some());

@@ -71,7 +71,7 @@ impl State {
         }
         job.check_writable()?;
         let replaced_bytes = known.map_or(0, |it| it.message.len());
-        self.check_saved_limits(job, known.is_none(), &message, replaced_bytes)?;
+        self.check_saved_limits(&job, known.is_none(), &message, replaced_bytes)?;
         let backoff = || backoff::wait_ms(&job.attributes.backoff, &job.id, attempt);
         let retry_in_ms = (!is_final).then(|| retry_in_ms.unwrap_or_else(backoff));
         self.start(holding, changes)?;

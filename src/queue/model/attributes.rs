@@ -77,14 +77,14 @@ impl State {
         if marks == *job.marks() {
             return;
         }
-        self.indexes.uniques.follow(job, job.stage(), None);
+        self.indexes.uniques.follow(&job, job.stage(), None);
         let marked =
             SharedAttributes { marks: marks.kept(), ..SharedAttributes::clone(&job.attributes) };
         self.attributes.release(&job.attributes);
         let attributes = self.attributes.share(marked);
         self.adjust(number, |job| job.attributes = attributes);
         let job = self.jobs.get(number).expect("the job was just marked");
-        self.indexes.uniques.follow(job, None, job.stage());
+        self.indexes.uniques.follow(&job, None, job.stage());
     }
 }
 

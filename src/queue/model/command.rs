@@ -196,10 +196,15 @@ impl From<Claim> for RankedClaim {
 impl RankedClaim {
     /// Returns the command for the log.
     pub fn command(&self) -> Command {
+        self.clone().into_command()
+    }
+
+    /// Like [`RankedClaim::command`], without a copy.
+    pub fn into_command(self) -> Command {
         if self.with.capacity.is_empty() {
-            Command::Claim(self.with.claim.clone())
+            Command::Claim(self.with.claim)
         } else {
-            Command::ClaimWith(Box::new(self.with.clone()))
+            Command::ClaimWith(Box::new(self.with))
         }
     }
 }

@@ -46,7 +46,7 @@ pub(crate) fn shared_text<'de, D: Deserializer<'de>>(source: D) -> Result<Arc<st
 }
 
 macro_rules! name {
-    ($(#[$doc:meta])* $name:ident, $longest:literal, $alphabet:literal, $allowed:expr) => {
+    ($(#[$doc:meta])* $name:ident, $longest:literal, $alphabet:literal, |$byte:ident| $is_allowed:expr) => {
         $(#[$doc])*
         #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
         pub struct $name(pub(crate) Arc<str>);
@@ -59,10 +59,20 @@ macro_rules! name {
 
             #[inline]
             pub(crate) fn check(text: &str) -> Result<(), InvalidName> {
-                let is_allowed: fn(u8) -> bool = $allowed;
-                // Checks all bytes, even after an invalid one, because the compiler can then check many bytes at
-                // once.
-                let are_allowed = || text.bytes().fold(true, |are, byte| are & is_allowed(byte));
+                // No name may contain the byte 0.
+                const IS_ALLOWED: [bool; 256] = {
+                    let mut table = [false; 256];
+                    let mut $byte = u8::MAX;
+                    while $byte > 0 {
+                        table[$byte as usize] = $is_allowed;
+                        $byte -= 1;
+                    }
+                    table
+                };
+
+                // Checks all bytes, even after an invalid one, because a loop without branches is faster.
+                let are_allowed =
+                    || text.bytes().fold(true, |are, byte| are & IS_ALLOWED[usize::from(byte)]);
                 if (1..=$longest).contains(&text.len()) && are_allowed() {
                     Ok(())
                 } else {
@@ -125,14 +135,14 @@ name!(
     QueueName,
     128,
     "a-z A-Z 0-9 . _ -",
-    is_plain
+    |byte| is_plain(byte)
 );
 name!(
     /// A job's type of work, `work_type` in the API.
     WorkType,
     64,
     "a-z A-Z 0-9 . _ -",
-    is_plain
+    |byte| is_plain(byte)
 );
 name!(
     /// The name of a group of jobs that run one at a time.
@@ -153,14 +163,14 @@ name!(
     ScheduleName,
     100,
     "a-z A-Z 0-9 . _ -",
-    is_plain
+    |byte| is_plain(byte)
 );
 name!(
     /// The name of an access token.
     TokenName,
     100,
     "a-z A-Z 0-9 . _ -",
-    is_plain
+    |byte| is_plain(byte)
 );
 name!(
     /// The name of a queue, or of many: `*` stands for any characters.

@@ -190,7 +190,7 @@ pub(crate) struct Attempt {
 
 /// Facts about an attempt. Before log version 7 only the first is set, so the byte is the `bool` that those versions stored.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct AttemptFlags(u8);
+pub(crate) struct AttemptFlags(pub(super) u8);
 
 impl AttemptFlags {
     /// The worker called `start`.

@@ -13,6 +13,7 @@ pub(crate) mod lease;
 pub(crate) mod limits;
 pub(crate) mod omitted_result;
 pub(crate) mod outcome;
+pub(crate) mod packed_job;
 pub(crate) mod path;
 pub(crate) mod payload;
 pub(crate) mod saved;

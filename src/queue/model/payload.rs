@@ -193,8 +193,8 @@ impl State {
         }
         let (mut found, mut last) = (Vec::new(), None);
         for job in self.jobs.after(after.map_or(Bound::Unbounded, Bound::Excluded)).take(jobs) {
-            found.extend(job.payload.stored().map(|payload| (job.id.clone(), *payload)));
-            last = Some(job.number);
+            found.extend(job.stored_payload().map(|payload| (job.unpack().id.clone(), payload)));
+            last = Some(job.number());
         }
         Some((found, last?))
     }

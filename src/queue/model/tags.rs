@@ -15,7 +15,7 @@ const MORE: u8 = 1 << 6;
 /// The tags of a job, which a clone shares. Names and values lie in turns, in the order of the names, each after its length.
 /// Stored and hashed as a map.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct Tags(Arc<str>);
+pub struct Tags(pub(super) Arc<str>);
 
 impl Tags {
     /// `None` if there are no tags.

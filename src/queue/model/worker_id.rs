@@ -17,7 +17,7 @@ const HASH_LEN: usize = 16;
 /// Anybody can choose any name. So from version 6 of the log, a worker whose token is for some queues is another worker than its
 /// namesakes with other queues. Only the log, snapshots and other nodes see the difference: text and JSON have the name.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct WorkerId(Arc<str>);
+pub struct WorkerId(pub(super) Arc<str>);
 
 impl WorkerId {
     /// Checks the length and the characters.

@@ -69,7 +69,7 @@ impl State {
         };
         let job = self.job_numbered(job);
         let has_room = job.needs().is_none_or(|needs| room.is_enough_for(needs));
-        (has_room && self.asks_for(claim, job)).then(|| job.rank())
+        (has_room && self.asks_for(claim, &job)).then(|| job.rank())
     }
 
     /// Whether a worker is reserved for a job, and so gets no other job.

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     AttemptEnd, CallEffect, Change, CommandReply, Job, JobNumber, JobState, QueueName, QueueRecord,
     Rejection, State,
-    index::counts::UnfinishedJobs,
+    index::{by_number::JobRef, counts::UnfinishedJobs},
     model::job::{AttemptOutcome, EndState, JobEnd, Phase},
     read::weight::{EstimateFootprint, SPARED, StateFootprint},
 };
@@ -72,11 +72,11 @@ impl State {
     }
 
     /// Returns a job with its current state. The stored job is outdated if a purge covers it.
-    pub(crate) fn current<'job>(&self, job: &'job Arc<Job>) -> Cow<'job, Arc<Job>> {
-        match self.purged_as(job) {
-            None => Cow::Borrowed(job),
+    pub(crate) fn current<'job>(&self, job: JobRef<'job>) -> JobRef<'job> {
+        match self.purged_as(&job) {
+            None => job,
             Some(ending) => {
-                let mut job = Job::clone(job);
+                let mut job = Job::clone(&job);
                 end(&mut job, ending);
                 Cow::Owned(Arc::new(job))
             }
@@ -131,7 +131,7 @@ impl State {
     /// Clears a job that a purge covers: frees its group and wakes the jobs that depend on it. Doesn't raise the revision,
     /// because the job was already cancelled. Returns `false` if no purge covers the job.
     pub(crate) fn clear(&mut self, number: JobNumber, changes: &mut Vec<Change>) -> bool {
-        let job = self.job_numbered(number).clone();
+        let job = self.job_numbered(number).into_owned();
         let Some(index) = self.purge_of(&job) else { return false };
         let ending = self.queues[&job.attributes.queue].purges[index].ending;
         self.indexes.counts.clear(&job, index);

@@ -232,7 +232,7 @@ impl State {
             return false;
         }
         // An open queue or share has at least 1 left.
-        let cost = self.cost_of(self.job_numbered(number));
+        let cost = self.cost_of(&self.job_numbered(number));
         cost > 1 && !(self.share_admits(number, cost) && self.queue_admits(number, cost))
     }
 
@@ -244,7 +244,7 @@ impl State {
         changes: &mut Vec<Change>,
     ) {
         let job = self.job_numbered(number);
-        let cost = self.cost_of(job);
+        let cost = self.cost_of(&job);
         let queue = job.attributes.queue.clone();
         let share = job.share_in_queue();
 

@@ -322,7 +322,7 @@ impl State {
         if self.version >= Version::FIFTH {
             let jobs = self.indexes.unfinished_runs.of(schedule);
             let mut jobs = jobs.map(|number| self.job_numbered(*number));
-            return jobs.any(|job| self.purged_as(job).is_none());
+            return jobs.any(|job| self.purged_as(&job).is_none());
         }
         let last = schedule.last.as_ref().and_then(|last| self.find(last));
         last.is_some_and(

@@ -282,7 +282,7 @@ impl State {
         let mut behind = ready.heads_behind(job, KINDS_REPORTED_MAX);
         let in_queue = in_share
             || has_failed && ready.head_of(queue).is_some()
-            || behind.any(|it| ready.has_open_share(self.job_numbered(it.number())));
+            || behind.any(|it| ready.has_open_share(&self.job_numbered(it.number())));
         let rates = [
             self.queues.get(queue)?.rate().filter(|_| in_queue),
             job.share_in_queue().and_then(|share| self.rate_of(&share)).filter(|_| in_share),
@@ -324,7 +324,7 @@ impl State {
             changes.push(Change::Opened { queue: share.0.clone() });
         } else {
             let jobs = heads.into_iter().map(|head| self.job_numbered(head.number()));
-            changes.extend(jobs.filter_map(|job| self.indexes.change_of(job)));
+            changes.extend(jobs.filter_map(|job| self.indexes.change_of(&job)));
         }
     }
 

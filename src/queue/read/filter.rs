@@ -11,8 +11,10 @@ use serde::{Deserialize, Serialize};
 use crate::{
     AttemptEnd, JobId, JobNumber, JobState, JobView, PayloadBytes, QueueName, QueueRestriction,
     Rev, ShareName, State, StepName, StoredPayload, WallMs, WorkType, WorkerId,
+    index::by_number::{JobRef, StoredJob},
     index::{bit_set::SparseBitSet, counts::StateCounts},
     model::job::Job,
+    model::packed_job::PackedJob,
     read::{
         errors::{self, without_dependency},
         search::{contains, payload_contains},
@@ -103,10 +105,16 @@ impl State {
         mut on_found: impl FnMut(&Arc<Job>),
     ) -> Option<JobNumber> {
         let (mut found, mut bytes, mut next) = (0, 0, None);
-        for (looked_at, job) in self.candidates(filter, after).enumerate() {
+        for (looked_at, stored) in self.candidates(filter, after).enumerate() {
             if found >= limit || looked_at >= SCAN_MAX || bytes > SCAN_BYTES_MAX {
                 return next;
             }
+            if !filter.may_match(stored) {
+                next = Some(stored.number());
+                continue;
+            }
+
+            let job = &*stored.unpack();
             if filter.error.is_some() || filter.error_group.is_some() {
                 bytes += errors::failure_of(job).map_or(0, |error| error.len());
             }
@@ -148,8 +156,8 @@ impl State {
             if bytes > SCAN_BYTES_MAX {
                 break;
             }
-            if let PayloadBytes::Stored(stored) = job.payload
-                && filter.matches_attributes(job, self)
+            if let Some(stored) = job.stored_payload()
+                && filter.matches_attributes(&job.unpack(), self)
             {
                 bytes += search_cost(stored.len as usize, text, false);
                 found.push(stored);
@@ -214,7 +222,7 @@ impl State {
         &self,
         filter: &Filter,
         after: Option<JobNumber>,
-    ) -> Box<dyn Iterator<Item = &Arc<Job>> + '_> {
+    ) -> Box<dyn Iterator<Item = StoredJob<'_>> + '_> {
         let bound = after.map_or(Bound::Unbounded, Bound::Excluded);
         let Some(mut numbers) = self.indexed(filter) else {
             return match filter.order {
@@ -231,7 +239,7 @@ impl State {
         if filter.order == Order::NewestFirst {
             numbers.reverse();
         }
-        Box::new(numbers.into_iter().map(|number| self.job_numbered(number)))
+        Box::new(numbers.into_iter().filter_map(|number| self.jobs.stored(number)))
     }
 
     /// The jobs that may match by the filter's ids, or by its queue and states; unsorted. `None` if those are many.
@@ -336,6 +344,14 @@ impl Filter {
             && job.payload.bytes.here().is_some_and(|payload| self.is_in(payload))
     }
 
+    /// `false` if a packed job can't match. Most searches are for other jobs, and needn't unpack these.
+    fn may_match(&self, job: StoredJob<'_>) -> bool {
+        let StoredJob::Packed(_, PackedJob { attributes, .. }) = job else { return true };
+        self.has_queue(&attributes.queue)
+            && (self.states.is_empty() || self.states.contains(&JobState::Completed))
+            && self.work_type.as_ref().is_none_or(|work_type| *work_type == attributes.work_type)
+    }
+
     /// Whether a job matches all of the filter except the ids and the text.
     fn matches_attributes(&self, job: &Arc<Job>, state: &State) -> bool {
         let has_tag = |tag: &(String, String)| {
@@ -379,7 +395,9 @@ impl Filter {
             && self.added_since.is_none_or(|since| job.added_at >= since)
             && self.ended_since.is_none_or(|since| ended_at().is_some_and(|at| at >= since))
             && self.ended_before.is_none_or(|before| ended_at().is_some_and(|at| at < before))
-            && self.unchanged_since.is_none_or(|since| state.current(job).changed_at() <= since)
+            && self
+                .unchanged_since
+                .is_none_or(|since| state.current(JobRef::Borrowed(job)).changed_at() <= since)
     }
 
     /// Searches an error as the caller may see it. Otherwise, repeated searches could spell out a dependency of another queue.
@@ -392,7 +410,7 @@ impl Filter {
         if self.error.is_none() && self.error_group.is_none() {
             return true;
         }
-        errors::failure_of(&state.current(job)).is_some_and(|error| {
+        errors::failure_of(&state.current(JobRef::Borrowed(job))).is_some_and(|error| {
             self.error.as_ref().is_none_or(|text| self.is_in_error(text, &error))
                 && self.error_group.is_none_or(|group| errors::group_of(&error) == group)
         })

@@ -64,11 +64,11 @@ impl State {
     /// returns are exact.
     fn largest_dependencies(&self) -> Option<PinnedJobs> {
         let widest = self.indexes.needed.widest().take(JOBS_MAX);
-        let jobs: Vec<&Job> = widest.map(|number| &**self.job_numbered(number)).collect();
+        let jobs: Vec<_> = widest.map(|number| self.job_numbered(number)).collect();
         let dependencies: usize = jobs.iter().map(|job| job.depends_on().len()).sum();
         let stride = dependencies.div_ceil(LOOKUPS_MAX);
         let largest = jobs.into_iter().max_by_key(|job| self.pins_of(job, stride).bytes())?;
-        Some(self.pins_of(largest, 1)).filter(|pins| pins.count > 0)
+        Some(self.pins_of(&largest, 1)).filter(|pins| pins.count > 0)
     }
 
     /// Sums every `stride`th dependency of a job. Failed jobs don't count, because they stay anyway.

@@ -13,6 +13,7 @@ use crate::{
     AttemptEnd, ClockMs, ConditionState, Conditions, Edit, Filter, GroupName, Job, JobId,
     JobNumber, JobState, Notes, OnDependencyFailure, Payload, Placement, QueueName, QueueRecord,
     QueueSettings, RetryPolicy, ShareLimits, State, Tags, Token, WallMs, WorkType, WorkerId,
+    index::by_number::JobRef,
     index::counts::StateCounts,
     jobs::dispatch::TAG_BYTES_MAX,
     model::{
@@ -360,7 +361,7 @@ impl State {
     /// Like [`State::for_worker`], for all workers of this name.
     pub fn for_name(&self, name: &WorkerId, limit: usize) -> HeldJobs {
         let first_of = |worker| self.leased_by(worker).take(limit);
-        let mut shown: Vec<&Job> = self.holders_named(name).flat_map(first_of).collect();
+        let mut shown: Vec<_> = self.holders_named(name).flat_map(first_of).collect();
         shown.sort_by_key(|job| job.last_token());
         let jobs = self.views(shown.into_iter().take(limit));
         HeldJobs { count: self.holders_named(name).map(|worker| self.held_by(worker)).sum(), jobs }
@@ -385,9 +386,9 @@ impl State {
         jobs.filter(|job| self.purged_as(job).is_none()).count()
     }
 
-    fn leased_by(&self, worker: &WorkerId) -> impl Iterator<Item = &Job> {
+    fn leased_by(&self, worker: &WorkerId) -> impl Iterator<Item = JobRef<'_>> {
         let leased = self.indexes.holders.get(worker).into_iter().flatten();
-        let leased = leased.map(|(_, number)| &**self.job_numbered(*number));
+        let leased = leased.map(|(_, number)| self.job_numbered(*number));
         leased.filter(|job| self.purged_as(job).is_none())
     }
 
@@ -415,22 +416,21 @@ impl State {
     /// Returns the jobs that match the filter and come after `after`, in the filter's order; at most `limit`.
     pub fn list(&self, filter: &Filter, after: Option<JobNumber>, limit: usize) -> Page {
         let mut found = Vec::new();
-        let next = self
-            .look_through(filter, after, limit, |job| found.push(self.current(job).into_owned()));
-        let items = self.views(found.iter().map(|job| &**job));
+        let next = self.look_through(filter, after, limit, |job| found.push(Arc::clone(job)));
+        let items = self.views(found.iter().map(|job| self.current(JobRef::Borrowed(job))));
         let last = items.last().filter(|_| items.len() < found.len());
         Page { next: last.map(|last| last.number).or(next), items }
     }
 
     /// Copies jobs, up to the first one with which their tags exceed [`TAG_BYTES_MAX`]. Writes wait meanwhile.
-    fn views<'job>(&self, jobs: impl Iterator<Item = &'job Job>) -> Vec<JobView> {
+    fn views<'job>(&self, jobs: impl Iterator<Item = JobRef<'job>>) -> Vec<JobView> {
         let mut bytes = 0;
         let fitting = jobs.take_while(|job| {
             let fits = bytes <= TAG_BYTES_MAX;
             bytes += job.tags().map_or(0, Tags::bytes);
             fits
         });
-        fitting.map(|job| self.view(job)).collect()
+        fitting.map(|job| self.view(&job)).collect()
     }
 
     /// Returns the numbers of the jobs that match the filter and come after `after`, in the filter's order; at
@@ -447,8 +447,8 @@ impl State {
     }
 
     /// The id of the job with this number. `None` if the job has left the state.
-    pub fn id_of(&self, number: JobNumber) -> Option<&JobId> {
-        self.jobs.get(number).map(|job| &job.id)
+    pub fn id_of(&self, number: JobNumber) -> Option<JobId> {
+        self.jobs.get(number).map(|job| job.id.clone())
     }
 
     /// Returns the known jobs that a job depends on, in the order in which the job names them. `None` if the job itself is
@@ -527,7 +527,7 @@ impl State {
         let latest = self.indexes.timers.failed().take(FAILURES_OF_ALL).map(|number| number.0);
         let latest = latest.filter(|number| failed.contains(*number)).take(1);
         let jobs = oldest.chain(newest).chain(latest).map(|it| self.job_numbered(JobNumber(it)));
-        let ends: Vec<WallMs> = jobs.filter_map(|job| finished_at(job)).collect();
+        let ends: Vec<WallMs> = jobs.filter_map(|job| finished_at(&job)).collect();
         Some(FailureTimes { first: *ends.iter().min()?, last: *ends.iter().max()? })
     }
 
@@ -553,7 +553,7 @@ impl State {
         let jobs = ended.map(|number| self.job_numbered(number));
         let jobs = jobs.filter(|job| reach.is_none_or(|reach| reach.has(&job.attributes.queue)));
         let fitting = jobs.filter(|job| states.is_empty() || states.contains(&job.state()));
-        self.views(fitting.take(limit).map(|job| &**job))
+        self.views(fitting.take(limit))
     }
 
     /// A queue. `None` if it doesn't exist.

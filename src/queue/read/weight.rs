@@ -26,6 +26,7 @@ use crate::{
         attributes::SharedAttributes,
         children::ChildSet,
         job::{Attempt, AttemptFlags, JobRelations, OptionalFields, WorkerOutput},
+        packed_job::PackableJob,
     },
     queues::{purge::Purge, share_limits::Share},
 };
@@ -50,6 +51,8 @@ const SINGLE_RECORDS: StateFootprint = size(0, 512);
 
 /// A lease is longer than other phases, but its attempt has no end yet.
 const JOB: StateFootprint = size(280, 94);
+/// The memory of a packed job instead of all other parts, with its entries in the indexes.
+const PACKED_JOB_BYTES: usize = 170;
 const KEPT_DELAY: StateFootprint = size(0, 24);
 const STORED_PAYLOAD: StateFootprint = size(0, 28);
 const ATTEMPT: StateFootprint = size(240, 76);
@@ -296,7 +299,14 @@ impl EstimateFootprint for Job {
         for attempt in &self.attempts {
             size += attempt.weigh();
         }
-        self.extras.as_ref().map_or(size, |extras| size + extras.weigh())
+        if let Some(extras) = &self.extras {
+            size += extras.weigh();
+        }
+
+        if let Some(packable) = PackableJob::of(self) {
+            size.memory = PACKED_JOB_BYTES + packable.text_bytes();
+        }
+        size
     }
 }
 

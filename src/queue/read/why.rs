@@ -226,7 +226,7 @@ impl State {
                 .oldest(JOBS_SEARCHED)
                 .map(|number| self.job_numbered(number));
             let others = others.filter(|other| is_open || other.share() == job.share());
-            others.filter_map(|other| last_of(other)).max_by_key(|attempt| attempt.at)
+            others.filter_map(|other| last_of(&other)).max_by_key(|attempt| attempt.at)
         })
     }
 
@@ -301,7 +301,7 @@ impl State {
             return Some(WaitReason::Group { job: cancelled.clone(), state: JobState::Cancelled });
         }
         let first = self.job_numbered(self.indexes.groups.ahead_of(job)?);
-        Some(WaitReason::Group { job: first.id.clone(), state: self.state_now(first) })
+        Some(WaitReason::Group { job: first.id.clone(), state: self.state_now(&first) })
     }
 
     fn limits_of(&self, queue: &QueueName) -> Vec<WaitReason> {

@@ -237,12 +237,12 @@ fn locate_payloads(
     let mut index = 0;
     for payload in image.stored_payloads() {
         // The payloads of consecutive jobs are usually in the same file.
-        if !files.get(index).is_some_and(|file| file.has(payload)) {
+        if !files.get(index).is_some_and(|file| file.has(&payload)) {
             let Rev(rev) = payload.rev;
             let lost = || io::Error::other(format!("the payload of revision {rev} is lost"));
-            index = files.iter().rposition(|file| file.has(payload)).ok_or_else(lost)?;
+            index = files.iter().rposition(|file| file.has(&payload)).ok_or_else(lost)?;
         }
-        on_found(index, payload);
+        on_found(index, &payload);
     }
     Ok(())
 }

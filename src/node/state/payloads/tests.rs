@@ -231,7 +231,7 @@ fn a_reader_keeps_its_files() {
     let store = PayloadStore::new(folder);
     let mut node = Node::new();
     node.add(&["a"]);
-    let stored = *node.state.freeze().stored_payloads().next().unwrap();
+    let stored = node.state.freeze().stored_payloads().next().unwrap();
     store.append(&[(stored.rev, payload("a"))]).unwrap();
     let bytes_of = store.reader();
     let outdated = store.files().to_vec();
@@ -268,7 +268,7 @@ fn a_damaged_payload_is_noted_and_repaired_in_place() {
     node.restart();
     assert_eq!(node.read("a").unwrap_err().kind(), io::ErrorKind::InvalidData);
     node.has(&["b", "c", "d"]);
-    let stored: Vec<_> = node.state.freeze().stored_payloads().copied().collect();
+    let stored: Vec<_> = node.state.freeze().stored_payloads().collect();
     let suspects = node.store.take_suspects();
     assert_eq!(
         stored.iter().map(|it| suspects.has(it)).collect::<Vec<_>>(),
@@ -383,7 +383,7 @@ fn shed_payloads_count_as_damaged_from_the_next_entry_on() {
     node.add(&["a", "b", "c", "d"]);
     node.snapshot();
     node.restart();
-    let stored = *node.state.freeze().stored_payloads().next().unwrap();
+    let stored = node.state.freeze().stored_payloads().next().unwrap();
     node.store.shed().unwrap();
     assert!(node.read("a").is_err() && node.store.repair(&stored, &payload("a")).is_err());
     assert!(node.store.take_suspects().is_empty());

@@ -123,6 +123,6 @@ impl State {
     }
 
     fn is_done(&self, parent: JobNumber) -> bool {
-        self.state_now(self.job_numbered(parent)).is_terminal() && !self.is_needed(parent)
+        self.state_now(&self.job_numbered(parent)).is_terminal() && !self.is_needed(parent)
     }
 }

@@ -654,7 +654,8 @@ fn a_job_that_begins_to_wait_has_changed() {
 
     let restored = State::restore(bench.state.freeze().records().map(Ok::<_, String>)).unwrap();
     for state in [&bench.state, &restored] {
-        let changed = state.jobs.values().filter(|job| job.changed_at() > counted_at);
+        let jobs: Vec<_> = state.jobs.values().collect();
+        let changed = jobs.iter().filter(|job| job.changed_at() > counted_at);
         let changed: Vec<_> = changed.map(|job| (job.id.as_str(), job.state())).collect();
         let expected = [
             ("first", JobState::Completed),

@@ -93,7 +93,7 @@ fn a_backlog_includes_lower_priorities_and_after_a_failed_attempt_other_types() 
         let first = bench.state.numbers(&crate::Filter::default(), None, 1).0[0];
         for expected in by_attempt {
             let grant = bench.claim();
-            assert_eq!(bench.state.backlog_interval_ms(bench.state.job_numbered(first)), expected);
+            assert_eq!(bench.state.backlog_interval_ms(&bench.state.job_numbered(first)), expected);
             bench.fail(&grant, crate::Retry::After(0)).unwrap();
         }
     }
