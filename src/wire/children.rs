@@ -6,7 +6,7 @@ use serde_json::value::RawValue;
 
 use super::{
     AddRequest, ApiError, BATCH_ITEMS_MAX, PAGE_MAX,
-    fields::{Fields, missing},
+    fields::{Batch, BatchItem, Fields, missing},
     jobs::{add_item, work_id},
     query::{self, NonStringParameters},
     queues::limit,
@@ -53,9 +53,9 @@ pub struct AddChildrenRequest<Item = AddRequest> {
 impl AddChildrenRequest {
     /// Reads a body.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        let mut fields = Fields::of_body(body)?;
-        let items = fields.items("items")?.unwrap_or_default();
-        let items = items.into_iter().map(Fields::of_raw).enumerate().map(add_item);
+        let Batch { items, mut fields } = Batch::of_body(body)?;
+        let items = items.unwrap_or_default().into_iter();
+        let items = items.map(BatchItem::into_fields).enumerate().map(add_item);
         let page = Self {
             work_id: work_id(&mut fields)?,
             token: fields.has("token").then(|| fields.token()).transpose()?,

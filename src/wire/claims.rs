@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
-use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::{
@@ -194,24 +194,6 @@ pub enum Work {
     Granted(Box<GrantedWork>),
     /// In the response to a repeated claim: the worker no longer holds the job.
     Lost(LostWork),
-}
-
-impl<'de> Deserialize<'de> for Work {
-    // Not derived, because serde buffers untagged enums, and the buffer can't return a raw value.
-    fn deserialize<D: Deserializer<'de>>(source: D) -> Result<Self, D::Error> {
-        #[derive(Deserialize)]
-        struct LostField {
-            #[serde(default)]
-            lost: bool,
-        }
-        let raw = Box::<RawValue>::deserialize(source)?;
-        let work = match serde_json::from_str(raw.get()) {
-            Ok(LostField { lost: true }) => serde_json::from_str(raw.get()).map(Self::Lost),
-            Ok(LostField { lost: false }) => serde_json::from_str(raw.get()).map(Self::Granted),
-            Err(error) => Err(error),
-        };
-        work.map_err(D::Error::custom)
-    }
 }
 
 /// A leased job, as its worker gets it.

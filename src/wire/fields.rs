@@ -3,8 +3,11 @@
 //! A parsed value can take eighty times the memory of its JSON, and the server's budget counts only the JSON. So nothing here is
 //! parsed without a bound on its size.
 
+mod batch;
+
 use std::{borrow::Cow, collections::BTreeMap, fmt, ops::RangeInclusive};
 
+use memchr::{memchr, memchr_iter, memchr2};
 use schemars::JsonSchema;
 use serde::{
     Deserialize, Deserializer,
@@ -12,6 +15,7 @@ use serde::{
 };
 use serde_json::{error::Category, value::RawValue};
 
+pub(super) use self::batch::{Batch, BatchItem};
 use super::{
     ApiError, Code, JSON_DEPTH_MAX, duration::parse_duration_ms, hint, query::Parameters,
     text::readable,
@@ -25,13 +29,13 @@ const STRING_BYTES_MAX: usize = 64 << 10;
 
 /// The fields of a JSON object, in their order. Each field can be taken once; a taken field is `None`.
 #[derive(Debug)]
-pub(super) struct Fields<'body> {
+pub(crate) struct Fields<'body> {
     fields: Vec<(Cow<'body, str>, Option<&'body RawValue>)>,
 }
 
 /// Checks that the body is UTF-8 and isn't nested too deeply. serde doesn't check either in values that it keeps as
 /// `RawValue`.
-pub(super) fn checked_text(body: &[u8]) -> Result<&str, ApiError> {
+fn checked_text(body: &[u8]) -> Result<&str, ApiError> {
     let body = without_mark(body);
     let text = std::str::from_utf8(body).ok().filter(|_| !is_utf16(body)).ok_or_else(|| {
         let error = match body {
@@ -49,7 +53,7 @@ pub(super) fn checked_text(body: &[u8]) -> Result<&str, ApiError> {
     if text.trim_ascii().is_empty() {
         return Err(ApiError::new(Code::InvalidJson, "The body is empty; send a JSON object."));
     }
-    if depth(body) > JSON_DEPTH_MAX {
+    if bracket_count(body) > JSON_DEPTH_MAX && depth(body) > JSON_DEPTH_MAX {
         let error = format!("The body is nested deeper than {JSON_DEPTH_MAX} levels.");
         return Err(ApiError::new(Code::InvalidJson, error));
     }
@@ -71,18 +75,25 @@ fn is_utf16(body: &[u8]) -> bool {
     matches!(body, [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] | [1..=0x7f, 0, ..])
 }
 
+/// The number of opening brackets, even in strings: an upper bound of [`depth`] that is ten times as fast.
+fn bracket_count(json: &[u8]) -> usize {
+    memchr_iter(b'[', json).count() + memchr_iter(b'{', json).count()
+}
+
 /// The deepest nesting of brackets outside strings. Meaningless for malformed JSON, which the parser rejects later.
 fn depth(json: &[u8]) -> usize {
     let (mut depth, mut deepest) = (0_usize, 0);
     let mut bytes = json.iter();
     while let Some(byte) = bytes.next() {
         match byte {
-            b'[' | b'{' => depth += 1,
+            b'[' | b'{' => {
+                depth += 1;
+                deepest = deepest.max(depth);
+            }
             b']' | b'}' => depth = depth.saturating_sub(1),
             b'"' => skip_string(&mut bytes),
             _ => {}
         }
-        deepest = deepest.max(depth);
     }
     deepest
 }
@@ -90,6 +101,18 @@ fn depth(json: &[u8]) -> usize {
 /// Parses a field's value. `None` if it has another type, or is larger than any valid value.
 pub(super) fn parse<T: DeserializeOwned>(raw: &RawValue) -> Option<T> {
     if is_oversized(raw) { None } else { serde_json::from_str(raw.get()).ok() }
+}
+
+/// Like [`parse`]. The error says that the field must be `wanted`.
+fn parse_or_explain<T: DeserializeOwned>(
+    raw: &RawValue,
+    name: &str,
+    wanted: impl fmt::Display,
+) -> Result<T, ApiError> {
+    parse(raw).ok_or_else(|| {
+        let excess = if is_oversized(raw) { "is too large, and " } else { "" };
+        ApiError::invalid(name, format!("{excess}must be {wanted}"))
+    })
 }
 
 /// Whether a value exceeds [`PARTS_MAX`] or [`STRING_BYTES_MAX`].
@@ -114,29 +137,30 @@ fn is_oversized(raw: &RawValue) -> bool {
     false
 }
 
+/// Skips the rest of a string, with its closing quote.
 fn skip_string(bytes: &mut std::slice::Iter<'_, u8>) {
-    const BLOCK: usize = 32;
-    // Without an early exit, the compiler checks a whole block with a few vector instructions.
-    let is_plain = |block: &[u8; BLOCK]| {
-        block
-            .iter()
-            .fold(0_u8, |found, byte| found | u8::from(*byte == b'"') | u8::from(*byte == b'\\'))
-            == 0
-    };
+    // A search costs as much as looking at a few bytes, and escapes often follow each other.
+    const BYTES_AFTER_ESCAPE: usize = 16;
+
     loop {
-        for _ in 0..BLOCK {
+        let rest = bytes.as_slice();
+        let plain_bytes = memchr2(b'"', b'\\', rest).unwrap_or(rest.len());
+        *bytes = rest[plain_bytes..].iter();
+
+        for _ in 0..BYTES_AFTER_ESCAPE {
             match bytes.next() {
                 Some(b'\\') => _ = bytes.next(),
                 Some(b'"') | None => return,
                 Some(_) => {}
             }
         }
-        while let Some((block, rest)) = bytes.as_slice().split_first_chunk::<BLOCK>()
-            && is_plain(block)
-        {
-            *bytes = rest.iter();
-        }
     }
+}
+
+/// The text of a string that has no escapes, and isn't longer than any name.
+fn plain_string(raw: &RawValue) -> Option<&str> {
+    let text = raw.get().strip_prefix('"')?.strip_suffix('"')?;
+    (text.len() <= STRING_BYTES_MAX / 2 && memchr(b'\\', text.as_bytes()).is_none()).then_some(text)
 }
 
 impl<'body> Fields<'body> {
@@ -165,7 +189,7 @@ impl<'body> Fields<'body> {
     }
 
     /// Reads the result of [`checked_text`].
-    pub(super) fn of_text(text: &'body str) -> Result<Self, ApiError> {
+    fn of_text(text: &'body str) -> Result<Self, ApiError> {
         serde_json::from_str(text).map_err(|error| match error.classify() {
             Category::Data => misfit(&error),
             _ => ApiError::new(Code::InvalidJson, format!("The body is not JSON: {error}.")),
@@ -219,11 +243,7 @@ impl<'body> Fields<'body> {
         name: &str,
         wanted: impl fmt::Display,
     ) -> Result<Option<T>, ApiError> {
-        let Some(raw) = self.given(name) else { return Ok(None) };
-        parse(raw).map(Some).ok_or_else(|| {
-            let excess = if is_oversized(raw) { "is too large, and " } else { "" };
-            ApiError::invalid(name, format!("{excess}must be {wanted}"))
-        })
+        self.given(name).map(|raw| parse_or_explain(raw, name, wanted)).transpose()
     }
 
     /// Takes a text for people, and accepts any value: half a surrogate pair becomes U+FFFD, and values other than
@@ -239,8 +259,12 @@ impl<'body> Fields<'body> {
         name: &str,
         parse: fn(&str) -> Result<T, InvalidName>,
     ) -> Result<Option<T>, ApiError> {
-        let Some(text) = self.value::<String>(name, "a string")? else { return Ok(None) };
-        parse(&text).map(Some).map_err(|error| ApiError::invalid(name, error))
+        let Some(raw) = self.given(name) else { return Ok(None) };
+        let parsed = match plain_string(raw) {
+            Some(text) => parse(text),
+            None => parse(&parse_or_explain::<String>(raw, name, "a string")?),
+        };
+        parsed.map(Some).map_err(|error| ApiError::invalid(name, error))
     }
 
     /// Takes a list of names. An absent list is empty, and a single string is a list with one name.
@@ -256,7 +280,7 @@ impl<'body> Fields<'body> {
             return Err(ApiError::invalid(name, reason));
         }
         let is_one = raw.get().starts_with('"');
-        let names: Result<Vec<String>, _> = if is_one {
+        let names: Result<Vec<Name<'_>>, _> = if is_one {
             serde_json::from_str(raw.get()).map(|name| vec![name])
         } else {
             serde_json::from_str(raw.get())
@@ -266,7 +290,7 @@ impl<'body> Fields<'body> {
             let reason = format!("must have at most {} entries", super::BATCH_ITEMS_MAX);
             return Err(ApiError::invalid(name, reason));
         }
-        let checked = names.iter().map(|text| parse(text));
+        let checked = names.iter().map(|Name(text)| parse(text));
         checked.collect::<Result<_, _>>().map_err(|error| ApiError::invalid(name, error))
     }
 
@@ -447,7 +471,7 @@ impl<'body> Fields<'body> {
     reason = "it is whole, and below 2^53"
 )]
 fn whole(raw: &RawValue) -> Option<u64> {
-    parse(raw).or_else(|| {
+    raw.get().parse().ok().or_else(|| {
         let number: f64 = parse(raw)?;
         let is_whole = number.fract() == 0.0 && (0.0..9_007_199_254_740_992.0).contains(&number);
         is_whole.then_some(number as u64)
@@ -482,7 +506,7 @@ impl<'de> Deserialize<'de> for Fields<'de> {
     }
 }
 
-/// A field's name. Borrowed unless it has escapes.
+/// A name. Borrowed unless it has escapes.
 #[derive(Deserialize)]
 struct Name<'body>(#[serde(borrow)] Cow<'body, str>);
 
@@ -501,19 +525,37 @@ impl<'de> Visitor<'de> for FieldsVisitor {
     }
 
     fn visit_map<M: MapAccess<'de>>(self, mut map: M) -> Result<Self::Value, M::Error> {
-        let mut fields = Vec::new();
+        let mut fields = Vec::with_capacity(4);
         while let Some((Name(name), value)) = map.next_entry::<Name<'_>, &RawValue>()? {
             if fields.len() == PARTS_MAX {
                 return Err(M::Error::custom(TOO_MANY_FIELDS));
             }
             fields.push((name, Some(value)));
         }
-        let mut names: Vec<&str> = fields.iter().map(|(name, _)| &**name).collect();
-        names.sort_unstable();
-        match names.windows(2).find(|pair| pair[0] == pair[1]) {
-            None => Ok(Fields { fields }),
-            Some(pair) => Err(M::Error::custom(format_args!("{DUPLICATE}{:.256}`", pair[0]))),
+        Fields { fields }.without_duplicates()
+    }
+}
+
+impl Fields<'_> {
+    fn without_duplicates<E: serde::de::Error>(self) -> Result<Self, E> {
+        match self.duplicate() {
+            None => Ok(self),
+            Some(name) => Err(E::custom(format_args!("{DUPLICATE}{name:.256}`"))),
         }
+    }
+
+    fn duplicate(&self) -> Option<&str> {
+        const COMPARED_PAIRWISE_MAX: usize = 12;
+
+        let names = || self.fields.iter().map(|(name, _)| &**name);
+        if self.fields.len() <= COMPARED_PAIRWISE_MAX {
+            let is_repeated = |&(index, name): &_| names().take(index).any(|it| it == name);
+            return names().enumerate().find(is_repeated).map(|(_, name)| name);
+        }
+
+        let mut sorted: Vec<&str> = names().collect();
+        sorted.sort_unstable();
+        sorted.windows(2).find(|pair| pair[0] == pair[1]).map(|pair| pair[0])
     }
 }
 
@@ -555,44 +597,6 @@ impl<'de> Visitor<'de> for RawListVisitor {
             count += 1;
         }
         Ok(RawList { items, count })
-    }
-}
-
-/// A list of at most 1000 objects, with at most [`PARTS_MAX`] fields in all.
-pub(super) struct Objects<'body>(pub(super) Vec<Fields<'body>>);
-
-impl<'de: 'body, 'body> Deserialize<'de> for Objects<'body> {
-    fn deserialize<D: Deserializer<'de>>(source: D) -> Result<Self, D::Error> {
-        let objects: Vec<Fields<'de>> = source.deserialize_any(ObjectsVisitor)?;
-        Ok(Self(objects))
-    }
-}
-
-struct ObjectsVisitor;
-
-impl<'de> Visitor<'de> for ObjectsVisitor {
-    type Value = Vec<Fields<'de>>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a list of JSON objects")
-    }
-
-    // The default error quotes the string.
-    fn visit_str<E: serde::de::Error>(self, _: &str) -> Result<Self::Value, E> {
-        Err(E::custom("a string"))
-    }
-
-    fn visit_seq<S: SeqAccess<'de>>(self, mut list: S) -> Result<Self::Value, S::Error> {
-        let mut objects = Vec::new();
-        let mut field_count = 0;
-        while let Some(object) = list.next_element::<Fields<'de>>()? {
-            field_count += object.fields.len();
-            if objects.len() == super::BATCH_ITEMS_MAX || field_count > PARTS_MAX {
-                return Err(S::Error::custom("too many items"));
-            }
-            objects.push(object);
-        }
-        Ok(objects)
     }
 }
 

@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 
 use super::{
     ApiError, LEASE_MS, Needs, PAYLOAD_BYTES_MAX,
-    fields::{Fields, Objects, RawList, checked_text, missing, parse},
+    fields::{Batch, BatchItem, Fields, RawList, missing},
     hint,
     needs::needs,
     schema::DurationMs,
@@ -452,8 +452,14 @@ pub struct AddBatchRequest<Item = AddRequest> {
 impl AddBatchRequest<Result<AddRequest, ApiError>> {
     /// Reads a body. An invalid item rejects an atomic batch. In other batches, its error takes its place.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        let text = checked_text(body)?;
-        let batch = Self::in_one_pass(text).map_or_else(|| Self::field_by_field(text), Ok)?;
+        let Batch { items, mut fields } = Batch::of_body(body)?;
+        let items = items.ok_or_else(|| missing("items", "a list of jobs to add"))?;
+        let atomic = fields.value::<bool>("atomic", "true or false")?.unwrap_or(true);
+        let request_id = fields.name("request_id", RequestId::parse)?;
+        fields.finish_of::<Self>()?;
+
+        let items = items.into_iter().map(BatchItem::into_fields).enumerate().map(add_item);
+        let batch = Self { items: items.collect(), atomic, request_id };
         if batch.atomic {
             if let Some(error) = batch.items.iter().find_map(|item| item.as_ref().err()) {
                 return Err(error.clone());
@@ -463,42 +469,6 @@ impl AddBatchRequest<Result<AddRequest, ApiError>> {
         }
         Ok(batch)
     }
-
-    /// Scans each payload once. `None` if the body has a mistake other than in the values of a job, or very many fields.
-    fn in_one_pass(text: &str) -> Option<Self> {
-        // serde would also read a struct from a list.
-        if !text.trim_ascii_start().starts_with('{') {
-            return None;
-        }
-        let batch: WellFormedBatch<'_> = serde_json::from_str(text).ok()?;
-        let request_id = batch.request_id.as_deref().map(RequestId::parse).transpose().ok()?;
-        let atomic = batch.atomic.map_or(Some(true), parse)?;
-        let items = batch.items.0.into_iter().map(Ok).enumerate().map(add_item).collect();
-        Some(Self { items, atomic, request_id })
-    }
-
-    /// Scans each payload three times, but can explain every mistake.
-    fn field_by_field(text: &str) -> Result<Self, ApiError> {
-        let mut fields = Fields::of_text(text)?;
-        let items = fields.items("items")?;
-        let items = items.ok_or_else(|| missing("items", "a list of jobs to add"))?;
-        let atomic = fields.value::<bool>("atomic", "true or false")?.unwrap_or(true);
-        let request_id = fields.name("request_id", RequestId::parse)?;
-        fields.finish_of::<Self>()?;
-        let items = items.into_iter().map(Fields::of_raw).enumerate().map(add_item).collect();
-        Ok(Self { items, atomic, request_id })
-    }
-}
-
-/// The body of `add_batch`, if it has the right shape.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct WellFormedBatch<'body> {
-    #[serde(borrow)]
-    items: Objects<'body>,
-    #[serde(borrow)]
-    atomic: Option<&'body RawValue>,
-    request_id: Option<String>,
 }
 
 pub(super) fn add_item(
@@ -512,7 +482,7 @@ pub(super) fn then_items(fields: &mut Fields<'_>) -> Result<Vec<AddRequest>, Api
     let Some(raw) = fields.raw("then").filter(|raw| raw.get() != "null") else {
         return Ok(Vec::new());
     };
-    let wanted = format!("must be a list of at most {} jobs", super::BATCH_ITEMS_MAX);
+    let wanted = format_args!("must be a list of at most {} jobs", super::BATCH_ITEMS_MAX);
     let list = RawList::of(raw).filter(|list| list.count <= super::BATCH_ITEMS_MAX);
     let list = list.ok_or_else(|| ApiError::invalid("then", wanted))?;
     let jobs = list.items.into_iter().enumerate().map(|(index, raw)| {
@@ -571,7 +541,7 @@ pub struct AddedItem {
 }
 
 /// The result of one item of a batch.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(untagged)]
 #[schemars(rename = "{T}OrError")]
 pub enum Item<T> {

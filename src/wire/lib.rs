@@ -33,6 +33,7 @@ mod list;
 mod logs;
 mod needs;
 mod next;
+mod one_pass;
 mod peers;
 mod proceed;
 mod query;

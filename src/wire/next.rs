@@ -1,14 +1,11 @@
 //! `next` in the requests that end jobs: the worker's claim of its next jobs.
 
-use serde::{
-    Deserialize, Deserializer, Serialize,
-    de::{DeserializeOwned, Error as _},
-};
-use serde_json::value::RawValue;
+use serde::Serialize;
 
 use super::{
     ApiError, ClaimKind, ClaimRequest, CompleteBatchRequest, CompleteRequest, FailRequest,
-    fields::Fields, settle::report,
+    fields::Fields,
+    settle::{batch_report, report},
 };
 
 /// A request that ends jobs, and perhaps the worker's claim of its next jobs.
@@ -26,11 +23,10 @@ pub struct AndClaim<Request> {
 impl<Request> AndClaim<Request> {
     fn read(
         body: &[u8],
-        kind: ClaimKind,
         request: impl Fn(Fields<'_>) -> Result<Request, ApiError>,
     ) -> Result<Self, ApiError> {
         report(body, |mut fields| {
-            let next = next(&mut fields, kind)?;
+            let next = next(&mut fields, ClaimKind::One)?;
             Ok(Self { request: request(fields)?, next })
         })
     }
@@ -39,21 +35,24 @@ impl<Request> AndClaim<Request> {
 impl AndClaim<CompleteRequest> {
     /// Reads the body of `complete`.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        Self::read(body, ClaimKind::One, CompleteRequest::of_fields)
+        Self::read(body, CompleteRequest::of_fields)
     }
 }
 
 impl AndClaim<FailRequest> {
     /// Reads the body of `fail`.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        Self::read(body, ClaimKind::One, FailRequest::of_fields)
+        Self::read(body, FailRequest::of_fields)
     }
 }
 
 impl AndClaim<CompleteBatchRequest<Result<CompleteRequest, ApiError>>> {
     /// Reads the body of `complete_batch`. The error for an invalid item takes the item's place.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        Self::read(body, ClaimKind::Batch, CompleteBatchRequest::of_fields)
+        batch_report(body, |mut batch| {
+            let next = next(&mut batch.fields, ClaimKind::Batch)?;
+            Ok(Self { request: CompleteBatchRequest::of_batch(batch)?, next })
+        })
     }
 }
 
@@ -82,36 +81,4 @@ pub struct AndNext<Answer, Jobs> {
     pub answer: Answer,
     /// Only if the request has `next`: the worker's next job, or `null` if there is none. In `complete_batch`, a list.
     pub next: Jobs,
-}
-
-impl<'de, Answer, Jobs> Deserialize<'de> for AndNext<Answer, Jobs>
-where
-    Answer: DeserializeOwned,
-    Jobs: DeserializeOwned + Default,
-{
-    // Not derived, because serde buffers flattened structs, and the buffer can't return a raw value.
-    fn deserialize<D: Deserializer<'de>>(source: D) -> Result<Self, D::Error> {
-        #[derive(Deserialize)]
-        struct NextField<Jobs: Default> {
-            #[serde(default)]
-            next: Jobs,
-        }
-        let raw = Box::<RawValue>::deserialize(source)?;
-        let answer = serde_json::from_str(raw.get()).map_err(D::Error::custom)?;
-        let NextField { next } = serde_json::from_str(raw.get()).map_err(D::Error::custom)?;
-        Ok(Self { answer, next })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn next_is_beside_the_items_of_a_batch() {
-        let body = br#"{"items":[{"work_id":"a","token":1,"next":{"node_id":"w"}}]}"#;
-        let batch = AndClaim::<CompleteBatchRequest<_>>::parse(body).unwrap();
-        let refusal = batch.request.items[0].as_ref().unwrap_err();
-        assert_eq!(refusal.error, "items[0]: `next` is not a field of this call.");
-    }
 }

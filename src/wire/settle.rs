@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 use super::{
     AddRequest, AddedItem, ApiError, Code, Done, ERROR_BYTES_MAX, Item, LEASE_MS, RESULT_BYTES_MAX,
     WAIT_MS_MAX,
-    fields::{Fields, missing},
+    fields::{Batch, Fields, missing},
     jobs::{not_both, then_items, work_id},
     schema::{DurationMs, with_claim, with_next_job, with_next_jobs, with_worker},
     text,
@@ -28,8 +28,19 @@ pub(super) fn report<T>(
     body: &[u8],
     read: impl Fn(Fields<'_>) -> Result<T, ApiError>,
 ) -> Result<T, ApiError> {
-    let is_malformed = |problem: &ApiError| problem.code == Code::InvalidJson;
     text::of_report(body, is_malformed, |body| read(Fields::of_body(body)?))
+}
+
+/// Like [`report`], for a batch.
+pub(super) fn batch_report<T>(
+    body: &[u8],
+    read: impl Fn(Batch<'_>) -> Result<T, ApiError>,
+) -> Result<T, ApiError> {
+    text::of_report(body, is_malformed, |body| read(Batch::of_body(body)?))
+}
+
+fn is_malformed(problem: &ApiError) -> bool {
+    problem.code == Code::InvalidJson
 }
 
 /// Rejects unknown fields, but accepts the worker's name, as in heartbeats. The name has no effect, because the token
@@ -137,15 +148,14 @@ pub struct CompleteBatchRequest<Item = CompleteRequest> {
 impl CompleteBatchRequest<Result<CompleteRequest, ApiError>> {
     /// Reads a body. The error for an invalid item takes the item's place.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        report(body, Self::of_fields)
+        batch_report(body, Self::of_batch)
     }
 
-    pub(super) fn of_fields(mut fields: Fields<'_>) -> Result<Self, ApiError> {
-        let items = fields.items("items")?;
+    pub(super) fn of_batch(Batch { items, fields }: Batch<'_>) -> Result<Self, ApiError> {
         let items = items.ok_or_else(|| missing("items", "a list of jobs to complete"))?;
         finish::<Self>(fields)?;
-        let items = items.into_iter().enumerate().map(|(index, raw)| {
-            let item = Fields::of_raw(raw).and_then(CompleteRequest::of_fields);
+        let items = items.into_iter().enumerate().map(|(index, item)| {
+            let item = item.into_fields().and_then(CompleteRequest::of_fields);
             item.map_err(|problem| problem.at("items", index))
         });
         Ok(Self { items: items.collect() })

@@ -13,7 +13,8 @@ const DAMAGED_BYTES_MAX: usize = 256 << 10;
 /// This happens in responses, not in requests. A job's identity includes a hash of its payload's bytes. If requests
 /// changed these bytes, a repeated `add` wouldn't match a job that an older release has stored.
 pub fn readable(json: &str) -> Cow<'_, str> {
-    if !json.contains("\\ud") && !json.contains("\\uD") {
+    let has_escapes = memchr::memchr(BACKSLASH, json.as_bytes()).is_some();
+    if !has_escapes || !json.contains("\\ud") && !json.contains("\\uD") {
         return Cow::Borrowed(json);
     }
     let (mut repaired, mut at) = (json.as_bytes().to_vec(), 0);

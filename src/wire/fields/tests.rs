@@ -92,3 +92,35 @@ fn brackets_in_long_strings_are_no_nesting() {
         assert_eq!(depth(json.as_bytes()), 3, "{json}");
     }
 }
+
+#[test]
+fn a_duplicate_is_found_among_few_fields_and_among_many() {
+    for count in 1..30 {
+        let fields: Vec<_> = (0..count).map(|index| format!(r#""f{index}":1"#)).collect();
+        assert!(Fields::of_body(format!("{{{}}}", fields.join(",")).as_bytes()).is_ok());
+
+        let twice = format!(r#"{{{},"f0":2}}"#, fields.join(","));
+        assert_eq!(refusal(twice.as_bytes()).details["field"], "f0");
+    }
+}
+
+#[test]
+fn a_name_may_have_escapes() {
+    let mut fields = Fields::of_body(br#"{"a":"x\u0079","b":"xy","c":["x\u0079"],"d":7}"#).unwrap();
+    let expected = RequestId::parse("xy").unwrap();
+    assert_eq!(fields.name("a", RequestId::parse).unwrap().as_ref(), Some(&expected));
+    assert_eq!(fields.name("b", RequestId::parse).unwrap().as_ref(), Some(&expected));
+    assert_eq!(fields.names("c", RequestId::parse).unwrap(), [expected]);
+    assert_eq!(fields.name("d", RequestId::parse).unwrap_err().error, "`d` must be a string.");
+}
+
+#[test]
+fn a_batch_has_items_once_and_an_invalid_item_leaves_the_others_valid() {
+    let validity = |body: &[u8]| {
+        let items = Batch::of_body(body)?.items.unwrap().into_iter();
+        Ok::<Vec<_>, ApiError>(items.map(|item| item.into_fields().is_ok()).collect())
+    };
+    assert_eq!(validity(br#"{"items":[{},{"a":1}]}"#).unwrap(), [true, true]);
+    assert_eq!(validity(br#"{"items":[{},7,{"a":1,"a":2}]}"#).unwrap(), [true, false, false]);
+    assert_eq!(validity(br#"{"items":[],"items":[]}"#).unwrap_err().details["field"], "items");
+}

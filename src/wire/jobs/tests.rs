@@ -167,31 +167,3 @@ fn responses_have_the_contracts_shape() {
     assert_eq!(serde_json::to_string(&batch).unwrap(), golden);
     assert_eq!(serde_json::from_str::<AddBatchResponse>(golden).unwrap(), batch);
 }
-
-#[test]
-fn one_pass_reads_only_well_formed_batches_and_reads_them_alike() {
-    type Batch = AddBatchRequest<Result<AddRequest, ApiError>>;
-    let many = |count: usize| format!(r#"{{"items":[{}]}}"#, vec!["{}"; count].join(","));
-    for text in [
-        r#" {"items":[],"atomic":null,"request_id":null}"#,
-        r#"{"atomic":false,"items":[{"payload": [1, 2] },{"a":1},{"queue":1}],"request_id":"r"}"#,
-        many(1000).as_str(),
-    ] {
-        let (fast, slow) =
-            (Batch::in_one_pass(text).unwrap(), Batch::field_by_field(text).unwrap());
-        assert_eq!(format!("{fast:?}"), format!("{slow:?}"));
-    }
-    for text in [
-        "{}",
-        "[[],true,null]",
-        r#"{"items":[1]}"#,
-        r#"{"items":[]} x"#,
-        r#"{"items":[{"a":1,"a":2}]}"#,
-        r#"{"items":[],"other":1}"#,
-        r#"{"items":[],"request_id":""}"#,
-        r#"{"items":[],"atomic":null,"atomic":true}"#,
-        many(1001).as_str(),
-    ] {
-        assert!(Batch::in_one_pass(text).is_none(), "{text}");
-    }
-}
