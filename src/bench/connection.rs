@@ -22,7 +22,7 @@ pub(super) struct Connection {
     dialer: Dialer,
     server: Uri,
     host: HeaderValue,
-    credentials: Option<String>,
+    credentials: Option<HeaderValue>,
     sender: Option<SendRequest<Full<Bytes>>>,
 }
 
@@ -31,7 +31,9 @@ impl Connection {
     pub(super) fn to(server: &Uri, dialer: Dialer, access_token: Option<&AccessToken>) -> Self {
         let host = server.authority().map_or("", |authority| authority.as_str());
         let host = HeaderValue::from_str(host).unwrap_or(HeaderValue::from_static(""));
-        let credentials = access_token.map(AccessToken::credentials);
+        let credentials = access_token.map(|token| {
+            HeaderValue::try_from(token.credentials()).expect("a token is visible ASCII")
+        });
         Self { dialer, server: server.clone(), host, credentials, sender: None }
     }
 
@@ -70,7 +72,7 @@ impl Connection {
             .header(HOST, self.host.clone())
             .header(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         if let Some(credentials) = &self.credentials {
-            request = request.header(AUTHORIZATION, credentials);
+            request = request.header(AUTHORIZATION, credentials.clone());
         }
         let request = request.body(Full::new(Bytes::from(body)));
         let request = request.expect("its parts are constants, or were checked");

@@ -13,7 +13,7 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep_until},
 };
-use ulid::Ulid;
+use ulid::{ULID_LEN, Ulid};
 
 use super::{
     CallerId, CompactionError, Limits,
@@ -125,7 +125,7 @@ impl Handle {
         else {
             return submitted;
         };
-        self.repeated_adds(&commands, hold).await.ok_or(refusal)
+        Box::pin(self.repeated_adds(&commands, hold)).await.ok_or(refusal)
     }
 
     /// The outcomes of commands that all repeat earlier adds. A caller that lost its response must not be told that its jobs
@@ -367,18 +367,26 @@ impl Handle {
 
     /// A new unique id (ULID), for jobs and requests that came without an id.
     pub fn fresh_id(&self) -> String {
+        self.with_fresh_id(str::to_owned)
+    }
+
+    /// Calls `read` with a [`Handle::fresh_id`].
+    pub(crate) fn with_fresh_id<T>(&self, read: impl FnOnce(&str) -> T) -> T {
         let random = {
             let mut rng = self.node().rng.lock().expect("nothing panics while the rng is locked");
             u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64())
         };
-        Ulid::from_parts(self.wall_ms(), random).to_string()
+        read(Ulid::from_parts(self.wall_ms(), random).array_to_str(&mut [0; ULID_LEN]))
     }
 
     /// The leader's label, as far as this node knows. Cheaper than [`Handle::status`].
     pub fn leader(&self) -> Option<String> {
-        let view = self.node().routing.view();
-        let view = view.borrow();
-        view.leader.as_ref().map(|leader| leader.label.clone())
+        self.with_leader(str::to_owned)
+    }
+
+    /// Calls `read` with [`Handle::leader`].
+    pub(crate) fn with_leader<T>(&self, read: impl FnOnce(&str) -> T) -> Option<T> {
+        self.node().routing.with_leader(read)
     }
 
     /// The generated id of this node's cluster; 0 while it is in none.

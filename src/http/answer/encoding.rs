@@ -24,6 +24,10 @@ pub(crate) enum ContentEncoding {
 impl ContentEncoding {
     /// The encoding that the headers name; `None` for an uncompressed body.
     pub(crate) fn of(headers: &HeaderMap) -> Result<Option<Self>, ApiError> {
+        if !headers.contains_key(CONTENT_ENCODING) {
+            return Ok(None);
+        }
+
         let values = headers.get_all(CONTENT_ENCODING).iter();
         let values = values.map(|value| value.to_str().unwrap_or("?")).collect::<Vec<_>>();
         let names = values.iter().flat_map(|value| value.split(','));

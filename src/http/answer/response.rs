@@ -26,6 +26,9 @@ const X_SHOULD_RETRY: HeaderName = HeaderName::from_static("x-should-retry");
 const X_QUEUE_CONSISTENCY: HeaderName = HeaderName::from_static("x-queue-consistency");
 const X_QUEUE_VERSION: HeaderName = HeaderName::from_static("x-queue-version");
 const JSON: &str = "application/json";
+/// A response gets this many headers here and in the dispatcher. Its buffer has room for a job with a short payload, bytes.
+const HEADER_COUNT: usize = 8;
+const JSON_CAPACITY: usize = 640;
 
 /// The HTTP response that hyper sends.
 pub(crate) type Response = hyper::Response<Body>;
@@ -44,9 +47,11 @@ pub(crate) struct Reply {
 impl Reply {
     /// A response with status 200 and this body as JSON.
     pub(crate) fn ok(body: &impl Serialize) -> Self {
+        let mut json = Vec::with_capacity(JSON_CAPACITY);
+        serde_json::to_writer(&mut json, body).expect("a response has string keys and serializes");
         Self {
             status: StatusCode::OK,
-            json: serde_json::to_vec(body).expect("a response has string keys and serializes"),
+            json,
             rev: None,
             freshness: Freshness::Linearizable,
             version: None,
@@ -192,6 +197,7 @@ fn response(
 ) -> Response {
     let mut response = Response::new(body);
     *response.status_mut() = status;
+    *response.headers_mut() = HeaderMap::with_capacity(HEADER_COUNT);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
     if let Some(Rev(rev)) = rev {
         response.headers_mut().insert(X_QUEUE_REV, rev.into());

@@ -80,7 +80,7 @@ async fn claimed(mut call: Call, kind: ClaimKind) -> Result<ClaimedJobs, Failure
     let grants = is_ours.then(|| UndeliveredJobs::new(handle.clone(), holdings(&claimed)));
     let mut known = None;
     if wants_dependencies {
-        known = Some(dependencies::of_claimed(&call, &claimed).await?);
+        known = Some(Box::pin(dependencies::of_claimed(&call, &claimed)).await?);
     }
     let delivery = grants.map(|grants| (call.activity, grants));
     let mut work: Vec<Work> = claimed.into_iter().map(present::work).collect();
@@ -123,7 +123,7 @@ pub(super) async fn end_and_claim(
     call.claims_within(&claim.with.claim.queues)?;
     let can_claim = !call.server.rate_limits.is_used_up(&call.caller);
     if ends.is_empty() || !can_claim || call.activity.check_capacity(call.caller.id()).is_err() {
-        return Ok((call.submit(ends).await?, NextJobs::default()));
+        return Ok((Box::pin(call.submit(ends)).await?, NextJobs::default()));
     }
     call.must_follow(Version::OLDEST_SERVED).await?;
     let ends = call.within(ends)?;
@@ -131,7 +131,7 @@ pub(super) async fn end_and_claim(
     let (outcomes, claimed, rev) = ended.map_err(|error| refusal(handle, error))?;
     let grants = (!is_named).then(|| UndeliveredJobs::new(handle.clone(), holdings(&claimed)));
     let known = if wants_dependencies && !claimed.is_empty() {
-        dependencies::of_claimed(call, &claimed).await
+        Box::pin(dependencies::of_claimed(call, &claimed)).await
     } else {
         Ok(BTreeMap::new())
     };

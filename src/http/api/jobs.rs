@@ -23,7 +23,7 @@ pub(super) async fn add(mut call: Call) -> Result<Reply, Failure> {
     let request = AddRequest::parse(&call.body_alone()?)?;
     let hint = JobHint::of(&request);
     let job = call.new_job(request, 0, call.idempotency_key.as_ref())?;
-    let outcome = call.submit_one(command::add(vec![job])).await?;
+    let outcome = call.submit_one(command::add_job(job)).await?;
     let (added, rev) = accepted(outcome, SingleOrBatch::Alone, present::added_one)?;
     let mut item = present::added_item(added.clone());
     call.attach_hints(vec![(hint, &mut item)], rev).await;
@@ -73,14 +73,24 @@ async fn add_each(
     call: &Call,
     jobs: Vec<Result<JobToAdd, ApiError>>,
 ) -> Result<BatchResults, Failure> {
-    let commands = jobs.iter().filter_map(|job| job.as_ref().ok());
-    let commands = commands.map(|job| command::add(vec![job.clone()])).collect();
+    let mut commands = Vec::with_capacity(jobs.len());
+    let mut refusals = Vec::with_capacity(jobs.len());
+    for job in jobs {
+        match job {
+            Ok(job) => {
+                commands.push(command::add_job(job));
+                refusals.push(None);
+            }
+            Err(error) => refusals.push(Some(error)),
+        }
+    }
+
     let outcomes = call.submit(commands).await?;
     let rev = call.rev_after(&outcomes).await?;
     let mut outcomes = outcomes.into_iter();
-    let items = jobs.into_iter().enumerate().map(|(index, job)| match job {
-        Err(error) => Item::Refused(error),
-        Ok(_) => added_alone(outcomes.next().expect("one outcome a command"), index),
+    let items = refusals.into_iter().enumerate().map(|(index, refusal)| match refusal {
+        Some(error) => Item::Refused(error),
+        None => added_alone(outcomes.next().expect("one outcome a command"), index),
     });
     Ok((items.collect(), rev))
 }

@@ -81,8 +81,10 @@ pub(super) async fn complete(mut call: Call) -> Result<Reply, Failure> {
     call.server.rate_limits.wait_to_add(&call.caller, complete.then.iter().collect()).await?;
     let work_id = complete.work_id.clone();
     let hints = complete.then.iter().map(JobHint::of).collect();
-    let command = call.complete(complete);
-    end(&call, work_id, vec![command], next, hints).await
+    // With room for the claim.
+    let mut commands = Vec::with_capacity(2);
+    commands.push(call.complete(complete));
+    end(&call, work_id, commands, next, hints).await
 }
 
 /// Ends a job with the last of `commands`, and claims the worker's next job if the request has `next`.
@@ -129,13 +131,19 @@ pub(super) async fn complete_batch(mut call: Call) -> Result<Reply, Failure> {
         .iter()
         .map(|item| item.iter().flat_map(|it| &it.then).map(JobHint::of).collect())
         .collect();
-    let items = batch.items.into_iter().map(|item| {
-        let item = item?;
-        Ok((item.work_id.clone(), call.complete(item)))
-    });
-    let items: Vec<Result<(JobId, Command), ApiError>> = items.collect();
-    let commands = items.iter().filter_map(|item| item.as_ref().ok());
-    let commands = commands.map(|(_, command)| command.clone()).collect();
+
+    let mut commands = Vec::with_capacity(batch.items.len() + 1);
+    let mut items: Vec<Result<JobId, ApiError>> = Vec::with_capacity(batch.items.len());
+    for item in batch.items {
+        match item {
+            Ok(complete) => {
+                items.push(Ok(complete.work_id.clone()));
+                commands.push(call.complete(complete));
+            }
+            Err(error) => items.push(Err(error)),
+        }
+    }
+
     let (outcomes, next) = match next {
         None => (call.submit(commands).await?, None),
         Some(next) => {
@@ -147,9 +155,7 @@ pub(super) async fn complete_batch(mut call: Call) -> Result<Reply, Failure> {
     let mut outcomes = outcomes.into_iter();
     let items = items.into_iter().enumerate().map(|(index, item)| match item {
         Err(error) => Item::Refused(error),
-        Ok((work_id, _)) => {
-            completed(work_id, outcomes.next().expect("one outcome a command"), index)
-        }
+        Ok(work_id) => completed(work_id, outcomes.next().expect("one outcome a command"), index),
     });
     let mut answer = CompleteBatchResponse { items: items.collect(), rev };
     let mut added = Vec::new();

@@ -9,13 +9,13 @@ use std::{
 use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
 use hyper::{
-    HeaderMap, Request, StatusCode, Version,
+    Request, StatusCode, Version,
     body::{Body as _, Frame, Incoming},
-    header::{CONTENT_LENGTH, EXPECT},
+    header::EXPECT,
 };
 use tokio::{
     runtime,
-    time::{Instant, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 use crate::{
@@ -44,12 +44,20 @@ pub(crate) struct RequestBody {
     discard_for: Option<Duration>,
     /// The whole body, if it was read before its handler began.
     ahead: Option<Bytes>,
+    /// The length in the header `Content-Length`.
+    declared: Option<u64>,
 }
 
 impl RequestBody {
     pub(crate) fn new(incoming: Incoming, version: Version, limits: &Limits) -> Self {
         let discard_for = (version == Version::HTTP_2).then_some(limits.body_idle_timeout);
-        Self { incoming: Some(incoming), discard_for, ahead: None }
+        let declared = incoming.size_hint().exact();
+        Self { incoming: Some(incoming), discard_for, ahead: None, declared }
+    }
+
+    /// The length that the request declares; 0 if it declares none.
+    pub(crate) fn declared_bytes(&self) -> u64 {
+        self.declared.unwrap_or(0)
     }
 
     /// Reads a request's body as it was sent, and leaves it in the request.
@@ -57,11 +65,14 @@ impl RequestBody {
         request: &mut Request<Self>,
         server: &ServerState,
     ) -> Result<Bytes, Failure> {
-        let nothing = Self { incoming: None, discard_for: None, ahead: None };
-        let body = std::mem::replace(request.body_mut(), nothing);
-        let body = read(request.headers(), None, body, server, CallerId::UNVERIFIED).await?;
+        let body = read(None, request.body_mut(), server, CallerId::UNVERIFIED).await?;
         request.body_mut().ahead = Some(body.clone());
         Ok(body)
+    }
+
+    /// Leaves a body that is at its end.
+    fn take(&mut self) -> Self {
+        Self { incoming: self.incoming.take(), ahead: self.ahead.take(), ..*self }
     }
 
     /// Discards the body of a refused request if that is cheap. Returns whether it has reached the body's end.
@@ -113,14 +124,13 @@ impl Drop for RequestBody {
 /// Reads a whole body within the limits of size and time, and decompresses it within the same limit of size. After
 /// an error the rest of the body may still arrive, so the response closes the connection.
 pub(crate) async fn read(
-    headers: &HeaderMap,
     encoding: Option<ContentEncoding>,
-    body: RequestBody,
+    body: &mut RequestBody,
     ServerState { limits, budget, .. }: &ServerState,
     caller: CallerId,
 ) -> Result<Bytes, Failure> {
     let mut part = budget.permit(caller);
-    let body = read_as_it_comes(headers, body, limits, budget, &mut part)
+    let body = read_as_it_comes(body.take(), limits, budget, &mut part)
         .await
         .map_err(|failure| Failure { closes_connection: true, ..failure })?;
     // An empty body isn't compressed, even if the headers name an encoding (as with `curl -d ''`).
@@ -131,7 +141,7 @@ pub(crate) async fn read(
         total += bytes;
         if total <= SMALL_BYTES_MAX { Ok(()) } else { part.keep(total) }
     };
-    Ok(encoding.unpack(&body, bytes_max, take, || too_large(bytes_max)).await?)
+    Ok(Box::pin(encoding.unpack(&body, bytes_max, take, || too_large(bytes_max))).await?)
 }
 
 /// Makes a body count towards the memory for all bodies until its last slice is dropped.
@@ -155,7 +165,6 @@ pub(super) fn counted(body: Bytes, mut part: BudgetPermit) -> Result<Bytes, ApiE
 }
 
 async fn read_as_it_comes(
-    headers: &HeaderMap,
     mut body: RequestBody,
     limits: &Limits,
     budget: &BodyMemoryBudget,
@@ -165,21 +174,26 @@ async fn read_as_it_comes(
         return Ok(whole);
     }
     let bytes_max = limits.body_bytes_max;
-    let declared =
-        headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
-    if declared.is_some_and(|length: usize| length > bytes_max) {
+    let declared = body.declared.map(|length| usize::try_from(length).unwrap_or(usize::MAX));
+    if declared.is_some_and(|length| length > bytes_max) {
         return Err(too_large(bytes_max).into());
     }
-    let (mut read, start) = (Vec::<u8>::new(), Instant::now());
+
+    let mut read = Vec::<u8>::new();
+    // Most bodies arrive with their heads, and need neither the clock nor a timer.
+    let mut first_wait = None;
     let mut time_max = Duration::MAX;
     loop {
-        let elapsed = start.elapsed();
-        let time_limit =
-            time_left(limits, read.len(), elapsed).min(time_max.saturating_sub(elapsed));
+        let too_late = async {
+            let elapsed = first_wait.get_or_insert_with(Instant::now).elapsed();
+            let time_left = time_left(limits, read.len(), elapsed);
+            sleep(time_left.min(time_max.saturating_sub(elapsed))).await;
+        };
         let frame = tokio::select! {
             biased;
             error = part.evicted() => return Err(error.into()),
-            frame = timeout(time_limit, body.frame()) => frame.map_err(|_| too_slow())?,
+            frame = body.frame() => frame,
+            () = too_late => return Err(too_slow()),
         };
         let Some(frame) = frame else { return Ok(read.into()) };
         let Ok(chunk) = frame.map_err(|problem| broken_off(&problem))?.into_data() else {
@@ -191,7 +205,7 @@ async fn read_as_it_comes(
         }
         // One connection of HTTP/2 may have many unfinished bodies. If the budget is full, a small one must arrive quickly.
         if bytes > SMALL_BYTES_MAX || body.discard_for.is_some() && !body.is_end_stream() {
-            time_max = match budget.receive(part, bytes, declared.unwrap_or(0)).await {
+            time_max = match Box::pin(budget.receive(part, bytes, declared.unwrap_or(0))).await {
                 Ok(()) => Duration::MAX,
                 Err(_) if bytes <= SMALL_BYTES_MAX => SLOW_AFTER,
                 Err(busy) => return Err(busy.into()),

@@ -1,17 +1,16 @@
 //! The header `X-Queue-If-Version`, with which a change says what it expects of its job, queue or schedule.
 
-use hyper::{HeaderMap, header::HeaderName};
+use hyper::header::HeaderValue;
 
 use crate::{
     queue::{Precondition, RecordVersion},
     wire::ApiError,
 };
 
-const HEADER: HeaderName = HeaderName::from_static("x-queue-if-version");
 const FIELD: &str = "X-Queue-If-Version";
 
-pub(super) fn of(headers: &HeaderMap) -> Result<Option<Precondition>, ApiError> {
-    let Some(header) = headers.get(HEADER) else { return Ok(None) };
+pub(super) fn of(header: Option<&HeaderValue>) -> Result<Option<Precondition>, ApiError> {
+    let Some(header) = header else { return Ok(None) };
     let text = header.to_str().unwrap_or_default();
     if text == "none" {
         return Ok(Some(Precondition::Absent));

@@ -3,10 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use hyper::{
-    HeaderMap, Method, Request,
-    header::{CONTENT_LENGTH, HeaderName},
-};
+use hyper::{HeaderMap, Method, Request, header::HeaderValue};
 
 use super::{
     audited::AuditDetails,
@@ -31,16 +28,13 @@ use crate::{
     wire::{AddRequest, ApiError, Code, CompleteRequest, Freshness, percent_decoded},
 };
 
-const X_QUEUE_HOLD_MS: HeaderName = HeaderName::from_static("x-queue-hold-ms");
-const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
-
 /// The longest time that a client can ask a request to wait for a leader, ms.
 pub(crate) const HOLD_MS_MAX: u64 = 60_000;
 
 /// A request that the dispatcher admitted, and the server that received it.
 #[derive(Debug)]
 pub(crate) struct AdmittedRequest {
-    pub(crate) request: Request<RequestBody>,
+    pub(crate) request: Box<Request<RequestBody>>,
     /// The part of the path in place of the braces in the route's path, still percent-encoded.
     pub(crate) parameter: Option<String>,
     pub(crate) server: Arc<ServerState>,
@@ -82,6 +76,31 @@ pub(crate) struct Call {
     pub(crate) caller: Caller,
 }
 
+/// The first value of each optional header of a call.
+#[derive(Default)]
+struct CallHeaders<'request> {
+    hold_ms: Option<&'request HeaderValue>,
+    idempotency_key: Option<&'request HeaderValue>,
+    if_version: Option<&'request HeaderValue>,
+}
+
+impl<'request> CallHeaders<'request> {
+    /// A request has few headers, so looking at all is faster than hashing three names.
+    fn of(headers: &'request HeaderMap) -> Self {
+        let mut found = Self::default();
+        for (name, value) in headers {
+            let first = match name.as_str() {
+                "x-queue-hold-ms" => &mut found.hold_ms,
+                "idempotency-key" => &mut found.idempotency_key,
+                "x-queue-if-version" => &mut found.if_version,
+                _ => continue,
+            };
+            first.get_or_insert(value);
+        }
+        found
+    }
+}
+
 /// For handlers that report failures in their own format.
 impl FromRequest for AdmittedRequest {
     async fn of(arrival: AdmittedRequest) -> Result<Self, Failure> {
@@ -91,23 +110,22 @@ impl FromRequest for AdmittedRequest {
 
 impl FromRequest for Call {
     async fn of(arrival: AdmittedRequest) -> Result<Self, Failure> {
-        let AdmittedRequest { request, parameter, server, activity, peer, caller, details } =
+        let AdmittedRequest { mut request, parameter, server, activity, peer, caller, details } =
             arrival;
-        let (parts, body) = request.into_parts();
-        let takes_body = !matches!(parts.method, Method::GET | Method::HEAD);
-        let encoding = if takes_body { ContentEncoding::of(&parts.headers) } else { Ok(None) };
+        let takes_body = !matches!(*request.method(), Method::GET | Method::HEAD);
+        let encoding = if takes_body { ContentEncoding::of(request.headers()) } else { Ok(None) };
         let encoding = encoding.map_err(Failure::unsupported_encoding)?;
+
         // Reads the body even if nothing uses it, because hyper closes the connection otherwise.
-        let body = body::read(&parts.headers, encoding, body, &server, caller.id()).await?;
+        let body = body::read(encoding, request.body_mut(), &server, caller.id()).await?;
         // The dispatcher only counted the length that a request declares. A body may have none, or be compressed.
-        let declared =
-            parts.headers.get(CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
-        let more_bytes = (body.len() as u64).saturating_sub(declared.unwrap_or(0));
+        let more_bytes = (body.len() as u64).saturating_sub(request.body().declared_bytes());
         if more_bytes > 0 {
-            server.rate_limits.add_bytes(&caller, parts.uri.path(), more_bytes);
+            server.rate_limits.add_bytes(&caller, request.uri().path(), more_bytes);
         }
         let body = if takes_body { body } else { Bytes::new() };
-        if parts.extensions.get::<TurnAfterBody>().is_some() {
+
+        if request.extensions().get::<TurnAfterBody>().is_some() {
             let _counted = body::counted(body.clone(), server.budget.permit(caller.id()))?;
             let turn = server.turns.add(peer.from, caller.id(), body.len() as u64).await;
             turn.map_err(Unavailable::NotApplied)?;
@@ -115,10 +133,12 @@ impl FromRequest for Call {
         if let Some(details) = details {
             details.read(&body);
         }
-        let hold = hold(&parts.headers, server.limits.hold.get())?;
-        let idempotency_key = idempotency_key(&parts.headers)?;
-        let query = parts.uri.query().map(str::to_owned);
-        let precondition = precondition::of(&parts.headers)?;
+
+        let headers = CallHeaders::of(request.headers());
+        let hold = hold(headers.hold_ms, server.limits.hold.get())?;
+        let idempotency_key = idempotency_key(headers.idempotency_key)?;
+        let precondition = precondition::of(headers.if_version)?;
+        let query = request.uri().query().map(str::to_owned);
         Ok(Self {
             server,
             hold,
@@ -204,11 +224,11 @@ impl Call {
     }
 
     fn fresh_job_id(&self) -> JobId {
-        JobId::parse(&self.server.handle.fresh_id()).expect("a fresh id is a name")
+        self.server.handle.with_fresh_id(JobId::parse).expect("a fresh id is a name")
     }
 
     pub(crate) fn fresh_request_id(&self) -> RequestId {
-        RequestId::parse(&self.server.handle.fresh_id()).expect("a fresh id is a name")
+        self.server.handle.with_fresh_id(RequestId::parse).expect("a fresh id is a name")
     }
 
     /// The request id in the body (`named`) or in the header, or else a new one.
@@ -248,11 +268,15 @@ impl Call {
 
     /// Fails unless the cluster has switched to this version of the log or a later one.
     pub(crate) async fn must_follow(&self, version: Version) -> Result<(), Failure> {
-        let handle = &self.server.handle;
-        if handle.has_log_version(version) {
+        if self.server.handle.has_log_version(version) {
             return Ok(());
         }
+        // Boxed, so that other calls don't carry its state.
+        Box::pin(self.wait_for_version(version)).await
+    }
 
+    async fn wait_for_version(&self, version: Version) -> Result<(), Failure> {
+        let handle = &self.server.handle;
         // This node may be the last to learn that the cluster has switched its version, so it asks for the newest
         // state.
         let deadline = tokio::time::Instant::now() + self.hold;
@@ -311,7 +335,7 @@ impl Call {
             return Ok(last.rev);
         }
         let now = self.server.handle.read(Consistency::Linearizable, self.hold, |_| ());
-        Ok(now.await?.rev)
+        Ok(Box::pin(now).await?.rev)
     }
 
     /// Proposes one command.
@@ -336,8 +360,8 @@ pub(crate) fn consistency(freshness: Freshness) -> Consistency {
     }
 }
 
-fn hold(headers: &HeaderMap, default_hold: Duration) -> Result<Duration, ApiError> {
-    let Some(header) = headers.get(X_QUEUE_HOLD_MS) else { return Ok(default_hold) };
+fn hold(header: Option<&HeaderValue>, default_hold: Duration) -> Result<Duration, ApiError> {
+    let Some(header) = header else { return Ok(default_hold) };
     let hold_ms = header.to_str().ok().and_then(|text| text.parse().ok());
     let Some(hold_ms) = hold_ms.filter(|hold_ms| *hold_ms <= HOLD_MS_MAX) else {
         let reason = format!("must be an integer from 0 to {HOLD_MS_MAX}");
@@ -346,8 +370,8 @@ fn hold(headers: &HeaderMap, default_hold: Duration) -> Result<Duration, ApiErro
     Ok(Duration::from_millis(hold_ms))
 }
 
-fn idempotency_key(headers: &HeaderMap) -> Result<Option<RequestId>, ApiError> {
-    let Some(header) = headers.get(IDEMPOTENCY_KEY) else { return Ok(None) };
+fn idempotency_key(header: Option<&HeaderValue>) -> Result<Option<RequestId>, ApiError> {
+    let Some(header) = header else { return Ok(None) };
     let given = header.to_str().unwrap_or_default();
     // The header's draft (draft-ietf-httpapi-idempotency-key-header §2.1) puts the key in quotes, and people also send
     // it without. Names can't contain quotes, so both forms mean the same key, even after a client library begins to
@@ -387,10 +411,10 @@ mod tests {
     fn an_idempotency_key_is_the_same_with_and_without_quotes() {
         let key = |value: &'static str| {
             let mut headers = HeaderMap::new();
-            headers.insert("idempotency-key", hyper::header::HeaderValue::from_static(value));
-            idempotency_key(&headers)
+            headers.insert("idempotency-key", HeaderValue::from_static(value));
+            idempotency_key(CallHeaders::of(&headers).idempotency_key)
         };
-        assert_eq!(idempotency_key(&HeaderMap::new()).unwrap(), None);
+        assert_eq!(idempotency_key(None).unwrap(), None);
         assert_eq!(key("\"a-1\"").unwrap(), Some(RequestId::parse("a-1").unwrap()));
         assert_eq!(key("\"a-1\"").unwrap(), key("a-1").unwrap());
         for value in ["", "\"", "\"\"", "\"a", "a\"", "\"a\";p=1", "a b"] {
@@ -400,14 +424,14 @@ mod tests {
 
     fn held(value: &'static str) -> Result<Duration, ApiError> {
         let mut headers = HeaderMap::new();
-        headers.insert("x-queue-hold-ms", hyper::header::HeaderValue::from_static(value));
-        hold(&headers, Duration::from_secs(5))
+        headers.insert("x-queue-hold-ms", HeaderValue::from_static(value));
+        hold(CallHeaders::of(&headers).hold_ms, Duration::from_secs(5))
     }
 
     #[test]
     fn a_hold_is_the_servers_unless_asked_and_at_most_a_minute() {
         let servers = Duration::from_millis(7);
-        assert_eq!(hold(&HeaderMap::new(), servers).unwrap(), servers);
+        assert_eq!(hold(None, servers).unwrap(), servers);
         assert_eq!(held("250").unwrap(), Duration::from_millis(250));
         for value in ["60001", "-1", "5s", ""] {
             assert_eq!(held(value).unwrap_err().details["field"], "X-Queue-Hold-Ms");

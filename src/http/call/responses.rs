@@ -58,9 +58,10 @@ impl Call {
         find: impl Fn(&State) -> Option<T> + Sync,
     ) -> Option<T> {
         let read = |consistency| self.server.handle.read(consistency, Duration::ZERO, &find);
-        let mut found = read(Consistency::Stale).await.ok()?;
+        // Boxed, because few responses need this.
+        let mut found = Box::pin(read(Consistency::Stale)).await.ok()?;
         if found.value.is_none() && awaited.take().is_some_and(|rev| found.rev < rev) {
-            found = read(Consistency::Linearizable).await.ok()?;
+            found = Box::pin(read(Consistency::Linearizable)).await.ok()?;
         }
         found.value
     }

@@ -10,7 +10,10 @@ use super::{
     request::{AdmittedRequest, FromRequest},
 };
 use crate::{
-    http::answer::{Failure, Response},
+    http::{
+        answer::{Failure, Response},
+        shared::RouteSuccesses,
+    },
     queue::Scope,
     wire::Code,
 };
@@ -52,6 +55,7 @@ pub(crate) struct Route {
     /// The calls that enter the audit; `None`: only those that are refused before the handler gets them.
     pub(crate) audited: Option<AuditPolicy>,
     pub(crate) handler: Handler,
+    pub(crate) successes: RouteSuccesses,
 }
 
 /// The function that handles a route's requests.
@@ -127,6 +131,7 @@ impl Route {
             errors: &[],
             audited: None,
             handler: Handler::new(handle),
+            successes: RouteSuccesses::default(),
         }
     }
 

@@ -231,11 +231,7 @@ impl Activity {
         state.backups = state.backups.filter(|backups| *backups > 0);
         state.is_http2 = version == hyper::Version::HTTP_2;
         drop(state);
-        InFlightRequest {
-            activity: Arc::clone(self),
-            due: Mutex::default(),
-            credentials: OnceLock::new(),
-        }
+        InFlightRequest { activity: Arc::clone(self), due: Mutex::default(), credentials: None }
     }
 
     /// Waits until the connection has missed a deadline.
@@ -316,7 +312,7 @@ impl Activity {
 pub(crate) struct InFlightRequest {
     activity: Arc<Activity>,
     due: Mutex<UnreadResponse>,
-    credentials: OnceLock<CredentialGuard>,
+    credentials: Option<CredentialGuard>,
 }
 
 /// The part of a response that the client hasn't read yet.
@@ -335,8 +331,8 @@ struct UnreadResponse {
 
 impl InFlightRequest {
     /// Cuts the connection if the cluster stops accepting these credentials before the response is written.
-    pub(crate) fn uses(&self, credentials: Credentials) {
-        self.credentials.get_or_init(|| self.activity.in_use.note(credentials));
+    pub(crate) fn uses(&mut self, credentials: Credentials) {
+        self.credentials = Some(self.activity.in_use.note(credentials));
     }
 
     /// Notes that a response of this many bytes is ready, so that the client must now read it in time. Fails if there

@@ -15,7 +15,7 @@ use crate::{
         Action, Add, AddUnique, AddWithConditions, Backoff, COST_TAG, Claim, ClaimWithCapacity,
         Command, Complete, CompleteUnique, CompleteWithConditions, Conditions, ConfigureQueue,
         Delay, Fail, Filter, Heartbeat, HeartbeatItem, JobChange, JobId, LeaseRef, MissedRunPolicy,
-        NAME_DEFAULT, Need, NewJob, OnDuplicate, OverlapPolicy, PRIORITY_DEFAULT, Patch,
+        NAME_DEFAULT, Need, Needs, NewJob, OnDuplicate, OverlapPolicy, PRIORITY_DEFAULT, Patch,
         PauseShare, Payload, QueueName, RATE_PERIOD_MS_DEFAULT, RankedClaim, Recurrence, Release,
         ReleaseWithDetails, RequestId, Resource, Retry, RetryJobs, ScheduleName, SetPlacement,
         SetQueue, SetRetryPolicy, SetSchedule, SetShareLimits, UNIQUE_TAG, WallMs, WorkType,
@@ -42,8 +42,12 @@ pub(crate) struct JobToAdd {
 impl JobToAdd {
     /// The job that a request describes, with this id.
     pub(crate) fn new(id: JobId, mut request: wire::AddRequest) -> Self {
+        let mut needs = Needs::new();
+        for (name, need) in std::mem::take(&mut request.needs).into_iter().map(need) {
+            needs.insert(name, need);
+        }
         let conditions = Conditions {
-            needs: std::mem::take(&mut request.needs).into_iter().map(need).collect(),
+            needs,
             depends_min: request.depends_min,
             run_max_ms: request.run_max_ms,
             share: request.share.take(),
@@ -79,7 +83,13 @@ fn has((name, has): (String, wire::Resource)) -> (Arc<str>, Resource) {
 
 /// The command that adds the job of a request, with this id.
 pub fn add_one(id: JobId, request: wire::AddRequest) -> Command {
-    add(vec![JobToAdd::new(id, request)])
+    add_job(JobToAdd::new(id, request))
+}
+
+/// Like [`add`], for one job.
+pub(crate) fn add_job(wanted: JobToAdd) -> Command {
+    let is_plain = wanted.conditions.is_empty() && !wanted.is_private && wanted.mode.is_none();
+    if is_plain { Command::Add(Add { jobs: vec![wanted.job] }) } else { add(vec![wanted]) }
 }
 
 /// The command that adds jobs. It is the shortest one that fits.

@@ -4,7 +4,7 @@ use std::{
     convert::Infallible,
     future::pending,
     io,
-    net::{Ipv4Addr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     sync::Arc,
     time::Duration,
 };
@@ -23,16 +23,18 @@ use tokio::{
 };
 
 use super::{
-    dispatch::Dispatcher,
+    dispatch::{Connection, Dispatcher},
+    last_token::LastToken,
     options::{HttpOptions, ServeError},
     ping_timer::PingTimer,
     slots::{Slot, SlotKind, Slots},
     socket::{ClientSocket, set_user_timeout},
     stream::Stream,
+    when_woken::when_woken,
 };
 use crate::{
     http::{
-        connection::{Activity, ConnectionAddresses, Exposure, Limits},
+        connection::{Activity, ConnectionAddresses, Exposure, Limits, TrackedBody},
         shared::{
             BodyMemoryBudget, ConnectionLimitMonitor, HttpMetrics, OverloadMonitor, ServerState,
             TokenRateLimiter, TokenUseReporter, Turns, WaitLimits,
@@ -227,7 +229,7 @@ impl ConnectionContext {
         tokio::select! {
             biased;
             () = self.serve(stream, &slot.kind, closing) => {}
-            () = slot.kind.lost() => tracing::debug!("closed a connection at the connection limit"),
+            () = when_woken(slot.kind.lost()) => tracing::debug!("closed a connection at the connection limit"),
         }
     }
 
@@ -267,29 +269,17 @@ impl ConnectionContext {
         let peer =
             ConnectionAddresses { from, to, is_encrypted: matches!(socket, ClientSocket::Tls(_)) };
         let stream = TokioIo::new(Stream::new(socket, Arc::clone(&activity)));
-        let (context, own_activity) = (Arc::clone(&self), Arc::clone(&activity));
-        let own_slot = Arc::clone(slot);
-        // HTTP/2 has no header that closes a connection.
-        let unavailable = Arc::new(Notify::new());
-        let own_unavailable = Arc::clone(&unavailable);
-        let service = service_fn(move |request: hyper::Request<Incoming>| {
-            if let Some(reserved) = own_slot.reserved() {
-                reserved.on_request(&request);
-            }
-            let (context, activity) = (Arc::clone(&context), Arc::clone(&own_activity));
-            let (slot, unavailable) = (Arc::clone(&own_slot), Arc::clone(&own_unavailable));
-            // Not in the future, because hyper looks for the end before it polls that.
-            activity.withhold_end(request.version());
-            async move {
-                let response = context.dispatcher.respond(activity, peer, &slot, request).await;
-                if response.status() == StatusCode::SERVICE_UNAVAILABLE
-                    && response.headers().contains_key(CONNECTION)
-                {
-                    unavailable.notify_one();
-                }
-                Ok::<_, Infallible>(response)
-            }
+        let served = Arc::new(ServedConnection {
+            context: Arc::clone(&self),
+            connection: Connection {
+                activity: Arc::clone(&activity),
+                peer,
+                slot: Arc::clone(slot),
+                last_token: LastToken::default(),
+            },
+            unavailable: Notify::new(),
         });
+        let service = service_fn(|request| Arc::clone(&served).respond(request));
         let connection = builder(limits, &activity).serve_connection(stream, service).into_owned();
         tokio::pin!(connection);
         let may_close = async {
@@ -303,29 +293,77 @@ impl ConnectionContext {
                 None => pending().await,
             }
         };
-        let served = async {
+        let must_close = async {
+            tokio::select! {
+                biased;
+                () = may_close => {}
+                () = is_used_up => {}
+                () = served.unavailable.notified() => {}
+            }
+        };
+        let serving = async {
             tokio::select! {
                 biased;
                 ended = connection.as_mut() => return ended,
-                () = may_close => {}
-                () = is_used_up => {}
-                () = unavailable.notified() => {}
+                () = when_woken(must_close) => {}
             }
             connection.as_mut().graceful_shutdown();
             connection.await
         };
+
+        // The watchdog comes first, because a busy connection may use up the task's budget.
         tokio::select! {
-            ended = served => {
+            biased;
+            () = when_woken(watch_connection(&activity, handle, peer.from)) => {}
+            ended = serving => {
                 if let Err(error) = ended {
                     tracing::debug!(fault = %error, "a connection ended early");
                 }
             }
-            () = activity.in_use.refused(handle.access_changes(), || WallMs(handle.wall_ms())) => {
-                activity.on_end(DisconnectReason::Refused);
-                tracing::debug!(from = %peer.from, "closed a connection whose access token is no longer valid");
-            }
-            overdue = activity.overdue() => tracing::debug!(?overdue, "closed a connection that missed a deadline"),
         }
+    }
+}
+
+/// What the requests of one connection share.
+struct ServedConnection {
+    context: Arc<ConnectionContext>,
+    connection: Connection,
+    /// Notified after a response that closes the connection. HTTP/2 has no header for that.
+    unavailable: Notify,
+}
+
+impl ServedConnection {
+    fn respond(
+        self: Arc<Self>,
+        request: hyper::Request<Incoming>,
+    ) -> impl Future<Output = Result<hyper::Response<TrackedBody>, Infallible>> {
+        if let Some(reserved) = self.connection.slot.reserved() {
+            reserved.on_request(&request);
+        }
+        // Not in the future, because hyper looks for the end before it polls that.
+        self.connection.activity.withhold_end(request.version());
+        let request = self.context.dispatcher.boxed(request);
+
+        async move {
+            let response = self.context.dispatcher.respond(&self.connection, request).await;
+            if response.status() == StatusCode::SERVICE_UNAVAILABLE
+                && response.headers().contains_key(CONNECTION)
+            {
+                self.unavailable.notify_one();
+            }
+            Ok(response)
+        }
+    }
+}
+
+/// Waits until a connection must be cut, because its access token is no longer valid or it has missed a deadline.
+async fn watch_connection(activity: &Activity, handle: &Handle, from: IpAddr) {
+    tokio::select! {
+        () = activity.in_use.refused(handle.access_changes(), || WallMs(handle.wall_ms())) => {
+            activity.on_end(DisconnectReason::Refused);
+            tracing::debug!(%from, "closed a connection whose access token is no longer valid");
+        }
+        overdue = activity.overdue() => tracing::debug!(?overdue, "closed a connection that missed a deadline"),
     }
 }
 
@@ -455,7 +493,7 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     use super::*;
-    use crate::http::connection::{BackupResponse, FullBody, TrackedBody};
+    use crate::http::connection::{BackupResponse, FullBody};
 
     // Situation: over HTTP/1 a client reads a large response at little more than the minimum rate, for much longer
     // than a connection may be idle. Claim: it gets the whole response.

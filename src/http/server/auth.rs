@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use hyper::{HeaderMap, header::AUTHORIZATION};
 
+use super::last_token::LastToken;
 use crate::{
     http::{
         answer::Failure,
@@ -28,6 +29,7 @@ pub(super) async fn check(
     route @ Route { path, scopes: wanted, .. }: &Route,
     headers: &HeaderMap,
     signer: Option<Arc<TokenRecord>>,
+    last_token: &LastToken,
 ) -> Result<Caller, Failure> {
     let given = headers.get(AUTHORIZATION).and_then(|given| given.to_str().ok());
     let is_exposed = !peer.is_encrypted && given.and_then(pin_in).is_some();
@@ -51,15 +53,14 @@ pub(super) async fn check(
         let caller = Caller::with_file_scope(peer, scope);
         return caller.must_have(wanted).map(|()| caller).map_err(Into::into);
     }
-    if let Some(token) = given.and_then(AccessToken::of_cluster) {
+    if let Some(secret) = given.and_then(|given| last_token.secret_in(given)) {
         if is_exposed {
             return Err(in_clear(headers, is_exposed).into());
         }
-        let secret = hash(&token);
         if server.tls.as_ref().is_some_and(|tls| tls.is_operator(&secret)) {
             return Ok(Caller::unnamed(peer, AllowedAdminOrigin::Everywhere));
         }
-        let token = token_in_cluster(server, |access| access.token_of(&secret).cloned()).await?;
+        let token = token_in_cluster(server, |access| last_token.token_of(access, &secret)).await?;
         if let Some(tls) = &server.tls {
             tls.note_pin(&token.name, || given.and_then(pin_in));
         }
@@ -82,7 +83,7 @@ async fn with_token(
 ) -> Result<Caller, Failure> {
     if server.has_expired(&token) {
         // Workers end after a 401, and a server that has just started may not know yet that its clock is wrong.
-        server.handle.compare_wall_clock().await;
+        Box::pin(server.handle.compare_wall_clock()).await;
         if server.has_expired(&token) {
             return Err(unknown().into());
         }
@@ -114,7 +115,7 @@ pub(super) async fn token_in_cluster(
     // The token may be newer than the last entry that this node has applied.
     let hold = server.limits.hold.get();
     let looked = |state: &State| token(state.access());
-    let view = server.handle.read(Consistency::Linearizable, hold, looked).await?;
+    let view = Box::pin(server.handle.read(Consistency::Linearizable, hold, looked)).await?;
     view.value.ok_or_else(|| unknown().into())
 }
 

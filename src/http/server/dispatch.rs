@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use super::{
     audit_guard::AuditGuard,
     auth::check,
+    last_token::LastToken,
     signature::signer,
     slots::{SlotKind, is_probe},
 };
@@ -33,7 +34,7 @@ use crate::{
         sqs::{self, SdkAttempt, SqsRouter},
     },
     node::{CallerId, Handle, Unavailable},
-    queue::{Rev, TokenRecord},
+    queue::TokenRecord,
     wire::{ApiError, Code, percent_decoded},
 };
 
@@ -48,6 +49,14 @@ const WRITES_WITH_STORED_DATA: [&str; 4] =
     ["/work/save", "/work/wait", "/work/retry", "/work/bulk"];
 /// Replacing a response up to this size with an error would save too little memory.
 const SHORT_RESPONSE_BYTES: usize = 2 << 10;
+
+/// The connection over which a request has come.
+pub(super) struct Connection {
+    pub(super) activity: Arc<Activity>,
+    pub(super) peer: ConnectionAddresses,
+    pub(super) slot: Arc<SlotKind>,
+    pub(super) last_token: LastToken,
+}
 
 /// Checks each request, routes it to its handler, and adds the common headers to the response.
 #[derive(Debug)]
@@ -85,21 +94,26 @@ impl Dispatcher {
         self.server.handle.end_waits();
     }
 
+    /// Puts a request into a box. It passes through several futures, and each would keep space for it and copy it.
+    pub(super) fn boxed(&self, request: Request<Incoming>) -> Box<Request<RequestBody>> {
+        let version = request.version();
+        Box::new(request.map(|body| RequestBody::new(body, version, &self.server.limits)))
+    }
+
     /// Handles one request of a connection. Never fails: an error becomes a response, too.
     pub(super) async fn respond(
         &self,
-        activity: Arc<Activity>,
-        peer: ConnectionAddresses,
-        slot: &SlotKind,
-        request: Request<Incoming>,
+        connection: &Connection,
+        mut request: Box<Request<RequestBody>>,
     ) -> hyper::Response<TrackedBody> {
+        let Connection { activity, slot, .. } = connection;
         let (method, version) = (request.method().clone(), request.version());
-        let (request_bytes, came_at) = (request.body().size_hint().lower(), Instant::now());
-        let (is_probe, mut is_last) = (is_probe(&request), slot.reserved().is_some());
-        let mut request = request.map(|body| RequestBody::new(body, version, &self.server.limits));
-        let in_flight = activity.begin(version);
+        let (request_bytes, came_at) = (request.body().declared_bytes(), Instant::now());
+        let mut is_last = slot.reserved().is_some();
+        let is_probe = is_probe(&request);
+        let mut in_flight = activity.begin(version);
         let id = request_id(request.headers(), &self.server.handle);
-        let (from, peer) = (peer.from, caller(peer, request.headers()));
+        let (from, peer) = (connection.peer.from, caller(connection.peer, request.headers()));
         let sqs_route = self.sqs_router.find(&method, request.headers());
         let sdk_attempt = sqs_route.and_then(|_| SdkAttempt::of(request.headers()));
         let refuse = |failure: Failure| {
@@ -118,9 +132,9 @@ impl Dispatcher {
             let caller = self.authorize(
                 peer,
                 found.route,
-                request.headers(),
-                request_bytes,
+                &request,
                 signed_by.clone(),
+                &connection.last_token,
             );
             let caller = caller.await.map_err(refuse)?;
             is_last |= !slot.identify(caller.id());
@@ -146,7 +160,7 @@ impl Dispatcher {
         }
         let (route, mut response) = match found {
             Ok((RouteMatch { route, parameter }, caller)) => {
-                let (server, activity) = (Arc::clone(&self.server), Arc::clone(&activity));
+                let (server, activity) = (Arc::clone(&self.server), Arc::clone(activity));
                 let trace = route.audited.map(|audited| {
                     AuditGuard::begin(&server, &request, origin, audited).by(&caller)
                 });
@@ -157,7 +171,7 @@ impl Dispatcher {
                 if let Some(trace) = trace {
                     trace.end(&response);
                 }
-                (route.path, response)
+                (Some(route), response)
             }
             Err(refusal) => {
                 AuditGuard::begin(&self.server, &request, origin, AuditPolicy::Refusals)
@@ -166,9 +180,10 @@ impl Dispatcher {
                 is_last = is_last
                     || version < Version::HTTP_2
                         && !Box::pin(RequestBody::discard(&mut request)).await;
-                ("none", *refusal)
+                (None, *refusal)
             }
         };
+        let path = route.map_or("none", |route| route.path);
         if response.body().size_hint().exact().is_none() {
             activity.pass_end();
         }
@@ -177,15 +192,16 @@ impl Dispatcher {
         }
         let caller_id = own_caller.as_ref().map_or(CallerId::UNVERIFIED, Caller::id);
         if let Err(over_capacity) = in_flight.answered(caller_id, whole_bytes(&response))
-            && let Some(error) = replacement(&method, route, &response, over_capacity)
+            && let Some(error) = replacement(&method, path, &response, over_capacity)
         {
             response = *refuse(error.into());
             _ = in_flight.answered(caller_id, whole_bytes(&response));
         }
         if let Some(caller) = &own_caller {
-            self.server.rate_limits.add_bytes(caller, route, whole_bytes(&response) as u64);
+            self.server.rate_limits.add_bytes(caller, path, whole_bytes(&response) as u64);
         }
-        self.server.http_metrics.answered(&method, route, &response, came_at.elapsed());
+        let successes = route.filter(|route| route.method == method).map(|route| &route.successes);
+        self.server.http_metrics.answered(&method, path, successes, &response, came_at.elapsed());
         self.announce_close(&mut response, version, is_last);
         if sqs_route.is_some() {
             stamp_sqs(&mut response, id.clone(), sdk_attempt);
@@ -222,13 +238,13 @@ impl Dispatcher {
         &self,
         peer: ConnectionAddresses,
         route: &Route,
-        headers: &HeaderMap,
-        request_bytes: u64,
+        request: &Request<RequestBody>,
         signer: Option<Arc<TokenRecord>>,
+        last_token: &LastToken,
     ) -> Result<Caller, Failure> {
-        let server = &self.server;
-        let caller = check(server, peer, route, headers, signer).await?;
-        server.rate_limits.take(&caller, route.path, request_bytes)?;
+        let (server, headers) = (&self.server, request.headers());
+        let caller = check(server, peer, route, headers, signer, last_token).await?;
+        server.rate_limits.take(&caller, route.path, request.body().declared_bytes())?;
         // Only a server with the cluster key can take part in closing the cluster.
         if server.tls.is_some() && !route.scopes.is_empty() {
             // SDKs for SQS sign with a dummy key, too.
@@ -251,11 +267,8 @@ impl Dispatcher {
     fn stamp(&self, headers: &mut HeaderMap, request_id: HeaderValue) {
         let handle = &self.server.handle;
         headers.insert(X_REQUEST_ID, request_id);
-        headers.insert(X_QUEUE_LEADER, text(&handle.leader().unwrap_or_default()));
-        if !headers.contains_key(X_QUEUE_REV) {
-            let Rev(rev) = handle.rev();
-            headers.insert(X_QUEUE_REV, rev.into());
-        }
+        headers.insert(X_QUEUE_LEADER, handle.with_leader(text).unwrap_or_else(|| text("")));
+        headers.entry(X_QUEUE_REV).or_insert_with(|| handle.rev().0.into());
         headers.insert(X_QUEUE_NODE, self.node.clone());
         headers.insert(X_QUEUE_CLUSTER, self.cluster());
     }
@@ -342,9 +355,10 @@ fn head_bytes(uri: &Uri, headers: &HeaderMap) -> usize {
 fn check_host(host: Option<&str>, bound: SocketAddr, names: &[String]) -> Result<(), ApiError> {
     let Some(host) = host.filter(|_| bound.ip().is_loopback()) else { return Ok(()) };
     let name = without_port(host);
-    let is_ours = ["localhost", "127.0.0.1", "[::1]"].contains(&name.to_ascii_lowercase().as_str())
-        || name.trim_matches(['[', ']']).parse() == Ok(bound.ip())
-        || is_among(names, name);
+    let is_ours =
+        ["127.0.0.1", "localhost", "[::1]"].iter().any(|it| it.eq_ignore_ascii_case(name))
+            || name.trim_matches(['[', ']']).parse() == Ok(bound.ip())
+            || is_among(names, name);
     if is_ours {
         return Ok(());
     }
@@ -392,7 +406,7 @@ fn request_id(headers: &HeaderMap, handle: &Handle) -> HeaderValue {
     let given = headers.get(X_REQUEST_ID).filter(|id| {
         (1..=128).contains(&id.len()) && id.as_bytes().iter().all(u8::is_ascii_graphic)
     });
-    given.cloned().unwrap_or_else(|| text(&handle.fresh_id()))
+    given.cloned().unwrap_or_else(|| handle.with_fresh_id(text))
 }
 
 fn text(text: &str) -> HeaderValue {

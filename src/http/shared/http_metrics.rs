@@ -1,6 +1,9 @@
 //! The metrics of the HTTP server: requests and their durations, refusals, connections.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use hyper::Method;
 use prometheus_client::{
@@ -47,6 +50,10 @@ struct KindLabels {
     kind: &'static str,
 }
 
+/// The series of a route's successful requests. Looking them up by their labels costs more than all the counting.
+#[derive(Debug, Default)]
+pub(crate) struct RouteSuccesses(OnceLock<(Counter, Histogram)>);
+
 /// Counts one connection as open until it is dropped.
 #[derive(Debug)]
 pub(crate) struct ConnectionGuard(Arc<Gauge>);
@@ -84,13 +91,23 @@ impl HttpMetrics {
         &self,
         method: &Method,
         route: &'static str,
+        successes: Option<&RouteSuccesses>,
         response: &Response,
         took: Duration,
     ) {
-        let status = class(response.status().as_u16());
-        let labels = RequestLabels { method: known(method), route, status };
-        self.requests.get_or_create(&labels).inc();
-        self.durations.get_or_create(&RouteLabels { route }).observe(took.as_secs_f64());
+        let look_up = || {
+            let status = class(response.status().as_u16());
+            let labels = RequestLabels { method: known(method), route, status };
+            let durations = self.durations.get_or_create_owned(&RouteLabels { route });
+            (self.requests.get_or_create_owned(&labels), durations)
+        };
+        let (requests, durations) = match successes.filter(|_| response.status().is_success()) {
+            Some(RouteSuccesses(series)) => series.get_or_init(look_up),
+            None => &look_up(),
+        };
+
+        requests.inc();
+        durations.observe(took.as_secs_f64());
         if let Some(code) = response.extensions().get::<Code>() {
             self.refused.get_or_create(&ErrorCodeLabels { code: code.as_str() }).inc();
         }

@@ -24,7 +24,7 @@ pub(crate) use budget::{BodyMemoryBudget, BudgetPermit, SLOW_AFTER};
 pub(crate) use caller::{AllowedAdminOrigin, Caller};
 pub(crate) use connection_limit::ConnectionLimitMonitor;
 pub(crate) use eviction::{Evictable, EvictionList};
-pub(crate) use http_metrics::HttpMetrics;
+pub(crate) use http_metrics::{HttpMetrics, RouteSuccesses};
 pub(crate) use overload::OverloadMonitor;
 pub use process_control::ProcessControl;
 pub(crate) use rate_limits::TokenRateLimiter;

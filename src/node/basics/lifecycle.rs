@@ -1,6 +1,10 @@
 //! The phases in which a node stops, and the tasks that end with the node.
 
-use std::future::Future;
+use std::{
+    future::Future,
+    pin::Pin,
+    task::{Context, Poll},
+};
 
 use tokio::{runtime::Handle, sync::watch};
 
@@ -65,6 +69,15 @@ impl Lifecycle {
         self.runtime.spawn(task);
     }
 
+    /// Runs `work` in the caller's task. If the caller drops the future, the work goes on in the background, where its output is
+    /// dropped. That is cheaper than a task for every call, because callers rarely leave.
+    pub(crate) fn run_to_end<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> RunToEnd<'_, T> {
+        RunToEnd { work: Some(Box::pin(work)), runtime: &self.runtime }
+    }
+
     /// Runs a task in the background until the node has stopped.
     pub(crate) fn spawn_until_stopped(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.spawn(self.until_stopped(task));
@@ -83,5 +96,56 @@ impl Lifecycle {
                 () = task => {}
             }
         }
+    }
+}
+
+/// The future of [`Lifecycle::run_to_end`].
+pub(crate) struct RunToEnd<'lifecycle, T: Send + 'static> {
+    /// `None` once it has ended, or has panicked.
+    work: Option<Pin<Box<dyn Future<Output = T> + Send>>>,
+    runtime: &'lifecycle Handle,
+}
+
+impl<T: Send + 'static> Future for RunToEnd<'_, T> {
+    type Output = T;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
+        let mut work = self.work.take().expect("a future isn't polled after its end");
+        let polled = work.as_mut().poll(context);
+        if polled.is_pending() {
+            self.work = Some(work);
+        }
+        polled
+    }
+}
+
+impl<T: Send + 'static> Drop for RunToEnd<'_, T> {
+    fn drop(&mut self) {
+        if let Some(work) = self.work.take() {
+            self.runtime.spawn(async move { drop(work.await) });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::{sync::oneshot, time::timeout};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn work_goes_on_after_its_caller_has_left() {
+        let lifecycle = Lifecycle::begin();
+        assert_eq!(lifecycle.run_to_end(async { 7 }).await, 7);
+
+        let (release, released) = oneshot::channel();
+        let (finish, finished) = oneshot::channel();
+        let work = lifecycle.run_to_end(async { finish.send(released.await) });
+        assert!(timeout(Duration::from_secs(1), work).await.is_err());
+
+        release.send(8).unwrap();
+        assert_eq!(finished.await, Ok(Ok(8)));
     }
 }

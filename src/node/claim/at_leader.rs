@@ -203,7 +203,8 @@ impl ClaimsAtLeader {
 
     /// The response to a claim that waits no longer. If it is empty, nothing is written to the log.
     async fn respond_empty<E>(&self, claimant: &PendingClaim<E>) -> Result<Outcome, AttemptError> {
-        let (empty, would_grant) = self.read_empty(&claimant.asked, claimant.deadline).await?;
+        let reading = Box::pin(self.read_empty(&claimant.asked, claimant.deadline));
+        let (empty, would_grant) = reading.await?;
         if would_grant && !claimant.is_abandoned() {
             return self.propose(claimant).await;
         }

@@ -1,7 +1,7 @@
 //! Claims and long polls. They wait at the leader. A follower sends a claim there with the rest of its wait,
 //! and sends it again when the leader changes.
 //!
-//! A claim's caller may go away at any moment. So each claim runs in its own task, which notices that, cancels the claim,
+//! A claim's caller may go away at any moment. The claim then goes on in a task of its own, which cancels it,
 //! and releases jobs that were granted too late.
 
 use std::{mem, sync::Arc, time::Duration};
@@ -138,8 +138,7 @@ impl ClaimRouter {
             may_come_again,
             is_superseded: Arc::default(),
         };
-        self.lifecycle.spawn(Arc::clone(self).run(claimant));
-        // The task always responds, unless its runtime has ended.
+        self.lifecycle.run_to_end(Arc::clone(self).run(claimant)).await;
         Ok(response.await.map_err(|_| Unavailable::OutcomeUnknown)??.take())
     }
 
@@ -152,19 +151,18 @@ impl ClaimRouter {
         deadline: Instant,
         may_come_again: bool,
     ) -> Result<(Vec<Outcome>, Vec<ClaimedJob>, Rev), Unavailable> {
-        let (reply, response) = oneshot::channel();
+        let mut commands = ends;
+        commands.push(asked.into_command());
+
         let claims = Arc::clone(self);
-        // The task releases the jobs if the caller goes away.
-        self.lifecycle.spawn(async move {
-            let ended = claims.end_and_claim_now(ends, &asked, deadline).await;
-            let unwanted = if may_come_again { ReleaseScope::Nothing } else { ReleaseScope::All };
-            let ended = ended.map(|(ended, claimed)| {
-                (ended, claims.grants.delivery(claimed, unwanted, Arc::default()))
-            });
-            // If this fails, the delivery is dropped here, which releases its jobs.
-            let _ = reply.send(ended);
+        let unwanted = if may_come_again { ReleaseScope::Nothing } else { ReleaseScope::All };
+        // If the caller goes away, the delivery is dropped, which releases its jobs.
+        let ending = self.lifecycle.run_to_end(async move {
+            let (ended, claimed) = claims.end_and_claim_now(&commands, deadline).await?;
+            Ok::<_, Unavailable>((ended, claims.grants.delivery(claimed, unwanted, Arc::default())))
         });
-        let (ended, claimed) = response.await.map_err(|_| Unavailable::OutcomeUnknown)??;
+        let (ended, claimed) = ending.await?;
+
         let Outcome { rev, result } = claimed.take();
         let claimed = match result {
             Ok(CommandReply::Claimed(claimed)) => claimed,
@@ -174,21 +172,21 @@ impl ClaimRouter {
         Ok((ended, claimed, rev))
     }
 
+    /// The claim is the last of the commands.
     async fn end_and_claim_now(
         &self,
-        ends: Vec<Command>,
-        asked: &RankedClaim,
+        commands: &[Command],
         deadline: Instant,
     ) -> Result<(Vec<Outcome>, Outcome), Unavailable> {
-        let commands: Vec<Command> = ends.iter().cloned().chain([asked.command()]).collect();
-        let mut ended = match self.requests.submit(&commands, deadline).await {
+        let mut ended = match self.requests.submit(commands, deadline).await {
             // The end of a job is never refused because of a claim.
             Err(Unavailable::NotApplied(
                 NotAppliedReason::Overloaded { .. }
                 | NotAppliedReason::DiskFull
                 | NotAppliedReason::MemoryFull,
             )) => {
-                let ended = self.requests.submit(&ends, deadline).await?;
+                let ends = &commands[..commands.len() - 1];
+                let ended = self.requests.submit(ends, deadline).await?;
                 let rev = ended.last().map_or(Rev(0), |last| last.rev);
                 return Ok((ended, Outcome { rev, result: Ok(CommandReply::Claimed(Vec::new())) }));
             }
@@ -232,7 +230,7 @@ impl ClaimRouter {
             let attempt = match &route {
                 Route::Nowhere => Err(AttemptError::NotProposed),
                 Route::Here { .. } => self.at_leader.claim(&route, claimant).await,
-                Route::There { .. } => self.claim_there(&route, claimant).await,
+                Route::There { .. } => Box::pin(self.claim_there(&route, claimant)).await,
             };
             match attempt {
                 // An earlier attempt may still be in progress and be granted a job. Only a later entry of the
@@ -243,7 +241,8 @@ impl ClaimRouter {
                         && !claimant.is_pointless(*retry) =>
                 {
                     let settled = self.requests.carry_out(claimant.work.clone(), claimant.deadline);
-                    let settled = settled.await.map(|outcomes| self.grants.response_of(outcomes));
+                    let settled =
+                        Box::pin(settled).await.map(|outcomes| self.grants.response_of(outcomes));
                     return settled.map_err(|_| self.requests.give_up(*retry));
                 }
                 Ok(outcome) => return Ok(outcome),
@@ -289,7 +288,8 @@ impl ClaimRouter {
         if self.at_leader.would_grant(&claimant.asked) {
             let timeout = claimant.hold.max(ATTEMPT_TIMEOUT);
             let attempt_by = claimant.deadline.min(Instant::now() + timeout);
-            let outcomes = self.requests.forward(claimant.work.clone(), attempt_by).await?;
+            let forwarded = self.requests.enqueue(route, claimant.work.clone(), attempt_by)?;
+            let outcomes = forwarded.outcome().await?;
             let outcome = self.grants.response_of(outcomes);
             if !is_nothing(&outcome) {
                 return Ok(outcome);

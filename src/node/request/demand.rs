@@ -530,6 +530,6 @@ mod tests {
         let work = EncodedCommands::one(&fail("€".repeat(1000)));
         assert!(work.has_texts);
         let short = work.with_short_texts();
-        assert_eq!(codec::decode_command(&short.commands[0]).unwrap(), fail("€".repeat(85)));
+        assert_eq!(short.decoded().next().unwrap(), fail("€".repeat(85)));
     }
 }

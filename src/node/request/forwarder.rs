@@ -31,7 +31,7 @@ async fn forward(routing: Arc<Routing>, batch: Vec<Submission>) {
     let submitted = batch
         .iter()
         .map(|submission| CommandBatch {
-            commands: submission.work.commands.clone(),
+            commands: submission.work.commands.to_vec(),
             remaining_ms: whole_ms(remaining(submission)),
         })
         .collect();

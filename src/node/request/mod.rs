@@ -11,6 +11,7 @@ mod admission;
 mod backlog;
 mod batcher;
 mod cluster_clock;
+mod command_list;
 mod demand;
 mod forwarder;
 mod guard;

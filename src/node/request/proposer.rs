@@ -67,7 +67,7 @@ impl Proposer {
             return;
         };
         let commands: Vec<_> =
-            batch.iter().flat_map(|submission| &submission.work.commands).collect();
+            batch.iter().flat_map(|submission| submission.work.commands.iter()).collect();
         let entry = codec::encode_entry(stamp, commands.iter().copied());
         let last_deadline = batch.iter().map(|submission| submission.deadline).max();
         let outcomes = tokio::select! {

@@ -126,20 +126,22 @@ impl RequestExecutor {
         commands: &[Command],
         deadline: Instant,
     ) -> Result<Vec<Outcome>, Unavailable> {
-        let pieces = if self.guard.has_wide_jobs() {
+        let mut pieces = if self.guard.has_wide_jobs() {
             EncodedCommands::cut_with(commands, &self.guard.steps_to_end(commands))
         } else {
             EncodedCommands::cut(commands)
         };
-        let pieces = pieces.into_iter().map(|piece| piece.admit(&self.admission));
-        let pieces: Vec<EncodedCommands> =
-            pieces.collect::<Result<_, _>>().map_err(Unavailable::NotApplied)?;
+        for piece in &mut pieces {
+            piece.admit(&self.admission).map_err(Unavailable::NotApplied)?;
+        }
         for piece in &pieces {
             self.check_memory(piece)?;
         }
-        let mut outcomes = Vec::with_capacity(commands.len());
+
+        let mut outcomes = Vec::new();
         for piece in pieces {
             match self.carry_out(piece, deadline).await {
+                Ok(first) if outcomes.is_empty() => outcomes = first,
                 Ok(more) => outcomes.extend(more),
                 Err(reason) if outcomes.is_empty() => return Err(reason),
                 // An earlier piece was already applied, so the request as a whole is neither applied nor
@@ -162,10 +164,9 @@ impl RequestExecutor {
         let mut backoff = Backoff::default();
         while let Some(route) = self.routing.route_by(deadline).await {
             let attempt_by = deadline.max(Instant::now() + ATTEMPT_TIMEOUT);
-            let attempt = match &route {
-                Route::Nowhere => Err(AttemptError::NotProposed),
-                Route::Here { .. } => self.propose(work.clone(), attempt_by).await,
-                Route::There { .. } => self.forward(work.clone(), attempt_by).await,
+            let attempt = match self.enqueue(&route, work.clone(), attempt_by) {
+                Ok(submission) => submission.outcome().await,
+                Err(attempt_error) => Err(attempt_error),
             };
             match attempt {
                 Ok(outcomes) => return Ok(outcomes),
@@ -179,16 +180,35 @@ impl RequestExecutor {
         Err(self.give_up_on(&work, retry))
     }
 
-    /// Makes one attempt on this node, which leads.
-    pub(crate) async fn propose(&self, work: EncodedCommands, deadline: Instant) -> AttemptResult {
-        self.check_writable()?;
-        self.proposed.submit(self.guard.admit(work)?, deadline).await
+    /// Begins one attempt, on this node or through the leader.
+    pub(crate) fn enqueue(
+        &self,
+        route: &Route,
+        work: EncodedCommands,
+        deadline: Instant,
+    ) -> Result<PendingSubmission<'_>, AttemptError> {
+        match route {
+            Route::Nowhere => Err(AttemptError::NotProposed),
+            Route::Here { .. } => self.enqueue_here(work, deadline),
+            Route::There { .. } => {
+                self.check_writable()?;
+                Ok(self.forwarded.enqueue(work, deadline))
+            }
+        }
     }
 
-    /// Makes one attempt through another node, which leads.
-    pub(crate) async fn forward(&self, work: EncodedCommands, deadline: Instant) -> AttemptResult {
+    /// Makes one attempt on this node, which leads.
+    pub(crate) async fn propose(&self, work: EncodedCommands, deadline: Instant) -> AttemptResult {
+        self.enqueue_here(work, deadline)?.outcome().await
+    }
+
+    fn enqueue_here(
+        &self,
+        work: EncodedCommands,
+        deadline: Instant,
+    ) -> Result<PendingSubmission<'_>, AttemptError> {
         self.check_writable()?;
-        self.forwarded.submit(work, deadline).await
+        Ok(self.proposed.enqueue(self.guard.admit(work)?, deadline))
     }
 
     /// Queues commands that another node forwarded. Fails if this node doesn't lead.
@@ -203,7 +223,7 @@ impl RequestExecutor {
         self.check_writable()?;
         let deadline =
             Instant::now() + remaining.min(Duration::from_millis(submitted.remaining_ms));
-        let mut work = EncodedCommands::received(submitted.commands).map_err(|reason| {
+        let mut work = EncodedCommands::received(&submitted.commands).map_err(|reason| {
             tracing::warn!(%reason, "refused a peer's unreadable command");
             AttemptError::NotProposed
         })?;
@@ -211,8 +231,9 @@ impl RequestExecutor {
             let commands: Vec<_> = work.decoded().collect();
             work.add_steps_to_end(self.guard.steps_to_end(&commands).iter().sum());
         }
-        let work = self.guard.admit(work)?;
-        Ok(self.proposed.enqueue(work.admit(&self.admission)?, deadline))
+        let mut work = self.guard.admit(work)?;
+        work.admit(&self.admission)?;
+        Ok(self.proposed.enqueue(work, deadline))
     }
 
     /// Keeps all commands out of a log that is too old for them. Its replicas may be unable to read them. Also keeps everything,

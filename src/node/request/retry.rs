@@ -76,7 +76,7 @@ impl Backoff {
     /// the pauses start again with the shortest, because failures at the old leader say nothing about the new
     /// one.
     pub(crate) async fn pause(&mut self, routing: &Routing, route: &Route) {
-        self.pause_unless(routing.rerouted(route)).await;
+        Box::pin(self.pause_unless(routing.rerouted(route))).await;
     }
 
     async fn pause_unless(&mut self, rerouted: impl Future<Output = ()>) {

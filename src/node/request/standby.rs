@@ -116,7 +116,7 @@ impl StandbyMatcher {
         if batch.iter().any(|it| it.work.is_bulk()) {
             return Vec::new();
         }
-        for (kind, jobs) in batch.iter().flat_map(|it| &it.work.due_jobs) {
+        for (kind, jobs) in batch.iter().flat_map(|it| &it.work.commands.due_jobs) {
             let position = *positions.entry(kind).or_insert(kinds.len());
             match kinds.get_mut(position) {
                 Some(earlier) => earlier.1 += jobs,

@@ -9,9 +9,9 @@ use bytes::Bytes;
 
 use super::{
     admission::{Admission, Permit, PriorityLane},
+    command_list::CommandList,
     demand,
     guard::InFlightBytesGuard,
-    standby::{self, JobKind},
 };
 use crate::{
     node::{
@@ -44,8 +44,7 @@ const READS_PER_STEP: usize = 50;
 /// Commands that travel together. They are encoded only once, so cloning is cheap.
 #[derive(Debug, Clone)]
 pub(crate) struct EncodedCommands {
-    /// The commands, encoded as in a log entry.
-    pub(crate) commands: Vec<Bytes>,
+    pub(super) commands: Arc<CommandList>,
     /// The total size of the commands.
     pub(crate) bytes: usize,
     /// How many jobs the commands may change or look up.
@@ -54,8 +53,6 @@ pub(crate) struct EncodedCommands {
     pub(super) steps_to_end: usize,
     /// Whether a command is a claim.
     pub(super) has_claims: bool,
-    /// The new jobs that waiting claims can probably get at once, by kind.
-    pub(super) due_jobs: Vec<(JobKind, u32)>,
     /// One of 64 bits for each queue to which the commands add a job with a group or a unique key.
     pub(super) ordered_queues: u64,
     /// The lane of the least urgent command.
@@ -81,12 +78,11 @@ impl EncodedCommands {
     /// Work without commands: an entry that only advances the clock.
     pub(crate) fn tick() -> Self {
         Self {
-            commands: Vec::new(),
+            commands: Arc::default(),
             bytes: 0,
             steps: 0,
             steps_to_end: 0,
             has_claims: false,
-            due_jobs: Vec::new(),
             ordered_queues: 0,
             lane: PriorityLane::Holder,
             refused_from: Pressure::Full,
@@ -102,7 +98,7 @@ impl EncodedCommands {
     /// Work with a single command.
     pub(crate) fn one(command: &Command) -> Self {
         let mut work = Self::tick();
-        work.push(command, codec::encode_command(command));
+        work.push(command, codec::command_bytes(command));
         work
     }
 
@@ -113,12 +109,12 @@ impl EncodedCommands {
 
     /// Like [`Self::cut`], with each command's [`Self::steps_to_end`]. Missing numbers are 0.
     pub(super) fn cut_with(commands: &[Command], steps_to_end: &[usize]) -> Vec<Self> {
-        let mut pieces: Vec<Self> = Vec::new();
+        let mut pieces: Vec<Self> = Vec::with_capacity(1);
         for (index, command) in commands.iter().enumerate() {
-            let encoded = codec::encode_command(command);
+            let encoded_bytes = codec::command_bytes(command);
             let extra_steps = steps_to_end.get(index).copied().unwrap_or(0);
             let has_capacity = |piece: &Self| {
-                let bytes = encoded.len() + demand::copied_bytes(command);
+                let bytes = encoded_bytes + demand::copied_bytes(command);
                 piece.has_capacity(steps(command) + extra_steps, bytes)
             };
 
@@ -126,7 +122,7 @@ impl EncodedCommands {
                 pieces.push(Self::tick());
             }
             if let Some(piece) = pieces.last_mut() {
-                piece.push(command, encoded);
+                piece.push(command, encoded_bytes);
                 piece.add_steps_to_end(extra_steps);
             }
         }
@@ -135,11 +131,11 @@ impl EncodedCommands {
 
     /// Work from a peer. Decodes each command, because a command that this version can't read would stop every replica
     /// once it is in the log.
-    pub(crate) fn received(commands: Vec<Bytes>) -> Result<Self, CodecError> {
+    pub(crate) fn received(commands: &[Bytes]) -> Result<Self, CodecError> {
         let mut work = Self::tick();
         for encoded in commands {
-            let command = codec::decode_command(&encoded)?;
-            work.push(&command, encoded);
+            let command = codec::decode_command(encoded)?;
+            work.push(&command, codec::command_bytes(&command));
         }
         Ok(work)
     }
@@ -149,7 +145,7 @@ impl EncodedCommands {
         let mut work = Self { permit: self.permit.clone(), ..Self::tick() };
         for mut command in self.decoded() {
             demand::shorten(&mut command);
-            work.push(&command, codec::encode_command(&command));
+            work.push(&command, codec::command_bytes(&command));
         }
         work.add_steps_to_end(self.steps_to_end);
         work
@@ -172,7 +168,7 @@ impl EncodedCommands {
     }
 
     /// Counts the work as in progress until its last clone is dropped.
-    pub(crate) fn admit(mut self, admission: &Arc<Admission>) -> Result<Self, NotAppliedReason> {
+    pub(crate) fn admit(&mut self, admission: &Arc<Admission>) -> Result<(), NotAppliedReason> {
         if self.bytes > codec::COMMAND_BYTES_MAX {
             return Err(NotAppliedReason::TooLarge {
                 bytes: self.bytes,
@@ -181,14 +177,13 @@ impl EncodedCommands {
         }
         let permit = admission.admit(self.lane, self.commands.len(), self.bytes)?;
         self.permit = Some(Arc::new(permit));
-        Ok(self)
+        Ok(())
     }
 
-    fn push(&mut self, command: &Command, encoded: Bytes) {
-        self.bytes += encoded.len();
+    fn push(&mut self, command: &Command, encoded_bytes: usize) {
+        self.bytes += encoded_bytes;
         self.steps += steps(command);
         self.has_claims |= command.claim().is_some();
-        standby::count_due_jobs(command, &mut self.due_jobs);
         self.ordered_queues |= ordered_queues(command);
         self.lane = self.lane.max(PriorityLane::of(command));
         self.refused_from = self.refused_from.min(demand::refused_from(command));
@@ -196,7 +191,7 @@ impl EncodedCommands {
         self.has_saves |= demand::may_save(command);
         self.copied_bytes += demand::copied_bytes(command);
         self.schedules.extend(demand::scheduled(command));
-        self.commands.push(encoded);
+        Arc::make_mut(&mut self.commands).push(command, encoded_bytes);
     }
 
     /// Whether this work is so large that it yields to all other work.
@@ -369,9 +364,12 @@ mod tests {
     #[test]
     fn a_peers_commands_are_read_before_they_are_logged() {
         let good = codec::encode_command(&samples::add("a"));
-        assert_eq!(EncodedCommands::received(vec![good.clone()]).unwrap().lane, PriorityLane::Add);
+        assert_eq!(
+            EncodedCommands::received(std::slice::from_ref(&good)).unwrap().lane,
+            PriorityLane::Add
+        );
         assert!(
-            EncodedCommands::received(vec![good, Bytes::from_static(b"\xff\xff\xff\xff")]).is_err()
+            EncodedCommands::received(&[good, Bytes::from_static(b"\xff\xff\xff\xff")]).is_err()
         );
     }
 }

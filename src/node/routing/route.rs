@@ -130,6 +130,10 @@ impl Routing {
         if route != Route::Nowhere && self.lifecycle.phase() < Phase::Stopped {
             return Some(route);
         }
+        Box::pin(self.wait_for_route(deadline)).await
+    }
+
+    async fn wait_for_route(&self, deadline: Instant) -> Option<Route> {
         let mut view = self.view.subscribe();
         let is_decided = |view: &LeaderView| view.route() != Route::Nowhere || view.is_outside;
         tokio::select! {
@@ -149,6 +153,11 @@ impl Routing {
     /// The current leader. Changes only with the leader, not with every entry.
     pub(crate) fn view(&self) -> watch::Receiver<LeaderView> {
         self.view.subscribe()
+    }
+
+    /// Calls `read` with the leader's label, as far as this node knows it.
+    pub(crate) fn with_leader<T>(&self, read: impl FnOnce(&str) -> T) -> Option<T> {
+        self.view.borrow().leader.as_ref().map(|leader| read(&leader.label))
     }
 
     /// Whether this node isn't in a cluster yet, or any more.

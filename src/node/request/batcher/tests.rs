@@ -1,7 +1,5 @@
 use std::{sync::atomic::AtomicUsize, time::Duration};
 
-use bytes::Bytes;
-
 use super::*;
 use crate::{
     node::{
@@ -16,7 +14,8 @@ use crate::{
 };
 
 fn work_of(lane: PriorityLane, steps: usize, bytes: usize) -> EncodedCommands {
-    EncodedCommands { commands: vec![Bytes::new()], bytes, steps, lane, ..EncodedCommands::tick() }
+    let commands = EncodedCommands::one(&samples::heartbeat("j", 1)).commands;
+    EncodedCommands { commands, bytes, steps, lane, ..EncodedCommands::tick() }
 }
 
 /// Collects `works` into batches. Returns the (steps, bytes) of each submission, batch by batch.
@@ -87,7 +86,7 @@ async fn what_is_past_its_deadline_or_abandoned_is_never_taken() {
 async fn each_submission_gets_its_own_outcomes() {
     let now = Instant::now();
     let two = EncodedCommands {
-        commands: vec![Bytes::new(), Bytes::new()],
+        commands: EncodedCommands::cut(&[samples::add("a"), samples::add("b")]).remove(0).commands,
         ..work_of(PriorityLane::Add, 2, 0)
     };
     let (first, mut first_answer) = Submission::new(two, now);
@@ -216,7 +215,8 @@ async fn abandoned_work_is_counted_until_it_has_left_the_queue() {
     let limits = Limits { lane_commands: 1, ..Limits::default() };
     let admission = Admission::new(limits);
     let batcher = Batcher::default();
-    let work = EncodedCommands::one(&samples::add("a")).admit(&admission).unwrap();
+    let mut work = EncodedCommands::one(&samples::add("a"));
+    work.admit(&admission).unwrap();
     drop(batcher.enqueue(work, Instant::now() + SOON));
     assert!(EncodedCommands::one(&samples::add("b")).admit(&admission).is_err());
     batcher.close();
