@@ -8,7 +8,7 @@ use std::{
 };
 
 use crate::{
-    Job, JobNumber, StoredPayload,
+    Job, JobNumber, JobState, StoredPayload, WallMs,
     index::sparse_array::SparseArray64,
     model::{
         attributes::SharedAttributes,
@@ -29,7 +29,7 @@ pub(crate) struct JobMap {
     /// The position of the bits that choose among the root's children.
     shift: u32,
     len: usize,
-    /// The jobs that were edited since the last [`JobMap::pack_edited`].
+    /// The completed jobs that were edited since the last [`JobMap::pack_edited`].
     edited: Vec<JobNumber>,
 }
 
@@ -81,6 +81,17 @@ impl<'map> StoredJob<'map> {
         }
     }
 
+    pub(crate) fn added_at(self) -> WallMs {
+        match self {
+            Self::Whole(job) => job.added_at,
+            Self::Packed(_, job) => job.added_at(),
+        }
+    }
+
+    pub(crate) fn state(self) -> JobState {
+        self.whole().map_or(JobState::Completed, |job| job.state())
+    }
+
     pub(crate) fn number(self) -> JobNumber {
         match self {
             Self::Whole(job) => job.number,
@@ -124,14 +135,23 @@ impl JobMap {
 
     /// A packed job stays unpacked until [`JobMap::pack_edited`].
     pub(crate) fn get_mut(&mut self, number: JobNumber) -> Option<&mut Arc<Job>> {
-        self.edited.push(number);
-
-        let leaf = self.leaf_mut(number)?;
+        let root = self.reaches(number).then_some(&mut self.root)?;
+        let leaf = leaf_mut(root, self.shift, number)?;
         let digit = digit(number, 0);
         if let Some(packed) = leaf.packed.remove(digit) {
             leaf.whole.insert(digit, Arc::new(packed.unpack(number)));
         }
-        leaf.whole.get_mut(digit)
+
+        let job = leaf.whole.get_mut(digit)?;
+        if job.state() == JobState::Completed {
+            self.edited.push(number);
+        }
+        Some(job)
+    }
+
+    /// Notes that an edit has completed a job.
+    pub(crate) fn note_completed(&mut self, number: JobNumber) {
+        self.edited.push(number);
     }
 
     /// Unpacks a job that is about to be read several times, until [`JobMap::pack_edited`].
@@ -146,26 +166,13 @@ impl JobMap {
         while let Some(number) = self.edited.pop() {
             let job = self.stored(number).and_then(StoredJob::whole);
             if let Some(packed) = job.and_then(|job| PackableJob::of(job)).map(|job| job.pack())
-                && let Some(leaf) = self.leaf_mut(number)
+                && let Some(leaf) = leaf_mut(&mut self.root, self.shift, number)
             {
                 leaf.whole.remove(digit(number, 0));
                 leaf.packed.insert(digit(number, 0), packed);
             }
         }
         self.edited.shrink_to(EDITED_CAPACITY_KEPT);
-    }
-
-    /// Copies the nodes on the way that a snapshot still shares.
-    fn leaf_mut(&mut self, number: JobNumber) -> Option<&mut Leaf> {
-        let mut shift = self.shift;
-        let mut node = self.reaches(number).then_some(&mut self.root)?;
-        loop {
-            match Arc::make_mut(node) {
-                TrieNode::Leaf(leaf) => return Some(leaf),
-                TrieNode::Branch(nodes) => node = nodes.get_mut(digit(number, shift))?,
-            }
-            shift -= BITS;
-        }
     }
 
     /// Returns the job that had this number before, if any.
@@ -212,6 +219,11 @@ impl JobMap {
     /// The jobs in the order of their numbers.
     pub(crate) fn values(&self) -> impl Iterator<Item = JobRef<'_>> {
         self.after(Bound::Unbounded).map(StoredJob::unpack)
+    }
+
+    /// The jobs that aren't packed, which include all unfinished ones.
+    pub(crate) fn unpacked(&self) -> impl Iterator<Item = &Arc<Job>> {
+        self.after(Bound::Unbounded).filter_map(StoredJob::whole)
     }
 
     /// The jobs after this bound, in the order of their numbers.
@@ -358,6 +370,18 @@ impl Eq for JobMap {}
 impl fmt::Debug for JobMap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_map().entries(self.values().map(|job| (job.number, job))).finish()
+    }
+}
+
+/// The leaf that would have this number. Copies the nodes on the way that a snapshot still shares.
+fn leaf_mut(root: &mut Arc<TrieNode>, mut shift: u32, number: JobNumber) -> Option<&mut Leaf> {
+    let mut node = root;
+    loop {
+        match Arc::make_mut(node) {
+            TrieNode::Leaf(leaf) => return Some(leaf),
+            TrieNode::Branch(nodes) => node = nodes.get_mut(digit(number, shift))?,
+        }
+        shift -= BITS;
     }
 }
 

@@ -4,11 +4,10 @@
 //! different queues. A move into one queue would make each of them wait for the other. Apart from that, jobs wait only for
 //! earlier ones, so a cycle never leaves its batch. Finished jobs count too, because they can be retried.
 
-use std::{collections::BTreeMap, mem, ops::Bound};
+use std::{collections::BTreeMap, mem, ops::Bound, sync::Arc};
 
 use crate::{
-    JobNumber, JobState, QueueName, Rejection, State, Version,
-    index::by_number::{JobRef, StoredJob},
+    Job, JobNumber, JobState, QueueName, Rejection, State, Version, index::by_number::StoredJob,
 };
 
 /// The most jobs of one add.
@@ -45,23 +44,27 @@ impl State {
     }
 
     /// The jobs that were added with this one, in their order. Empty if a move can't give the job new neighbours in a group.
-    fn batch_to_check(&self, number: JobNumber) -> Vec<JobRef<'_>> {
+    fn batch_to_check(&self, number: JobNumber) -> Vec<&Arc<Job>> {
         let job = self.job_numbered(number);
         if self.version < Version::EIGHTH || !job.attributes.is_local || job.group().is_none() {
             return Vec::new();
         }
-        let came_with = |other: &JobRef<'_>| other.added_at == job.added_at;
-        let earlier = self.jobs.before(Bound::Excluded(number)).map(StoredJob::unpack);
-        let later = self.jobs.after(Bound::Included(number)).map(StoredJob::unpack);
-        let mut batch: Vec<_> = earlier.take(BATCH_JOBS_MAX).take_while(came_with).collect();
+
+        let came_with = |other: &StoredJob<'_>| other.added_at() == job.added_at;
+        let earlier = self.jobs.before(Bound::Excluded(number)).take(BATCH_JOBS_MAX);
+        let later = self.jobs.after(Bound::Included(number)).take(BATCH_JOBS_MAX);
+
+        // A packed job has neither a group nor dependencies, so it is part of no cycle.
+        let mut batch: Vec<_> =
+            earlier.take_while(came_with).filter_map(StoredJob::whole).collect();
         batch.reverse();
-        batch.extend(later.take(BATCH_JOBS_MAX).take_while(came_with));
+        batch.extend(later.take_while(came_with).filter_map(StoredJob::whole));
         batch
     }
 }
 
 /// Whether dependencies and groups lead from a job back to itself, once it is in this queue.
-fn waits_for_itself(batch: &[JobRef<'_>], moved: JobNumber, queue: &QueueName) -> bool {
+fn waits_for_itself(batch: &[&Arc<Job>], moved: JobNumber, queue: &QueueName) -> bool {
     let start = batch.partition_point(|job| job.number < moved);
     let (mut unmet, mut last_of_line) = (BTreeMap::new(), BTreeMap::new());
     let mut predecessors = vec![Vec::new(); batch.len()];

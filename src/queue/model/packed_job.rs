@@ -31,7 +31,8 @@ const NUMBER_BYTES_MAX: usize = 128;
 #[derive(Clone)]
 pub(crate) struct PackedJob {
     pub(crate) attributes: Arc<SharedAttributes>,
-    bytes: Box<[u8]>,
+    /// Shared, because an edit during a snapshot copies the job's neighbours too.
+    bytes: Arc<[u8]>,
 }
 
 /// The parts of a job that can be packed.
@@ -99,11 +100,11 @@ impl<'job> PackableJob<'job> {
             free.put_u64_le(stored.hash);
         }
 
+        put_number(&mut free, job.added_at.0);
         free.put_u64_le(job.content_hash);
         free.put_u64_le(attempt.arguments);
         free.put_u8(attempt.flags.0);
         put_number(&mut free, attempt.token.0);
-        put_number(&mut free, job.added_at.0);
         put_number(&mut free, attempt.claimed_at.0.wrapping_sub(job.added_at.0));
         put_number(&mut free, end.at.0.wrapping_sub(attempt.claimed_at.0));
         put_number(&mut free, end.reap_at.0);
@@ -162,15 +163,21 @@ impl PackedJob {
         take_stored_payload(&mut &self.bytes[..])
     }
 
+    pub(crate) fn added_at(&self) -> WallMs {
+        let rest = &mut &self.bytes[..];
+        take_stored_payload(rest);
+        WallMs(take_number(rest))
+    }
+
     pub(crate) fn unpack(&self, number: JobNumber) -> Job {
         let rest = &mut &self.bytes[..];
         let stored_payload = take_stored_payload(rest);
 
+        let added_at = WallMs(take_number(rest));
         let content_hash = rest.get_u64_le();
         let arguments = rest.get_u64_le();
         let flags = AttemptFlags(rest.get_u8());
         let token = Token(take_number(rest));
-        let added_at = WallMs(take_number(rest));
         let claimed_at = WallMs(added_at.0.wrapping_add(take_number(rest)));
         let ended_at = WallMs(claimed_at.0.wrapping_add(take_number(rest)));
         let reap_at = ClockMs(take_number(rest));

@@ -157,6 +157,7 @@ impl State {
                 break;
             }
             if let Some(stored) = job.stored_payload()
+                && filter.may_match(job)
                 && filter.matches_attributes(&job.unpack(), self)
             {
                 bytes += search_cost(stored.len as usize, text, false);
@@ -350,6 +351,13 @@ impl Filter {
         self.has_queue(&attributes.queue)
             && (self.states.is_empty() || self.states.contains(&JobState::Completed))
             && self.work_type.as_ref().is_none_or(|work_type| *work_type == attributes.work_type)
+            && self.added_before.is_none_or(|before| job.added_at() < before)
+            && self.added_since.is_none_or(|since| job.added_at() >= since)
+            && self.share.is_none()
+            && self.error.is_none()
+            && self.error_group.is_none()
+            && self.waiting_for.is_none()
+            && self.is_retrying != Some(true)
     }
 
     /// Whether a job matches all of the filter except the ids and the text.

@@ -13,7 +13,7 @@ use crate::{
     AttemptEnd, ClockMs, ConditionState, Conditions, Edit, Filter, GroupName, Job, JobId,
     JobNumber, JobState, Notes, OnDependencyFailure, Payload, Placement, QueueName, QueueRecord,
     QueueSettings, RetryPolicy, ShareLimits, State, Tags, Token, WallMs, WorkType, WorkerId,
-    index::by_number::JobRef,
+    index::by_number::{JobRef, StoredJob},
     index::counts::StateCounts,
     jobs::dispatch::TAG_BYTES_MAX,
     model::{
@@ -550,10 +550,10 @@ impl State {
         limit: usize,
     ) -> Vec<JobView> {
         let ended = self.indexes.timers.ended().take(HISTORY_MAX);
-        let jobs = ended.map(|number| self.job_numbered(number));
-        let jobs = jobs.filter(|job| reach.is_none_or(|reach| reach.has(&job.attributes.queue)));
+        let jobs = ended.filter_map(|number| self.jobs.stored(number));
+        let jobs = jobs.filter(|job| reach.is_none_or(|reach| reach.has(&job.attributes().queue)));
         let fitting = jobs.filter(|job| states.is_empty() || states.contains(&job.state()));
-        self.views(fitting.take(limit))
+        self.views(fitting.take(limit).map(StoredJob::unpack))
     }
 
     /// A queue. `None` if it doesn't exist.

@@ -52,7 +52,7 @@ const SINGLE_RECORDS: StateFootprint = size(0, 512);
 /// A lease is longer than other phases, but its attempt has no end yet.
 const JOB: StateFootprint = size(280, 94);
 /// The memory of a packed job instead of all other parts, with its entries in the indexes.
-const PACKED_JOB_BYTES: usize = 170;
+const PACKED_JOB_BYTES: usize = 186;
 const KEPT_DELAY: StateFootprint = size(0, 24);
 const STORED_PAYLOAD: StateFootprint = size(0, 28);
 const ATTEMPT: StateFootprint = size(240, 76);

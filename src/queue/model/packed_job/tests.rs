@@ -59,7 +59,9 @@ fn times_may_go_back_and_numbers_may_be_large() {
     for number in [0, 255, 256, 1 << 53, u64::MAX] {
         job.added_at = WallMs(number);
         job.attempts[0].token = Token(number);
-        assert_eq!(PackableJob::of(&job).unwrap().pack().unpack(FIRST), job);
+        let packed = PackableJob::of(&job).unwrap().pack();
+        assert_eq!(packed.added_at(), job.added_at);
+        assert_eq!(packed.unpack(FIRST), job);
     }
 }
 
