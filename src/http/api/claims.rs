@@ -129,6 +129,9 @@ pub(super) async fn end_and_claim(
     let ends = call.within(ends)?;
     let ended = handle.end_and_claim(ends, claim, call.hold, is_named).await;
     let (outcomes, claimed, rev) = ended.map_err(|error| refusal(handle, error))?;
+    if claimed.is_empty() {
+        call.server.turns.note_idle_worker();
+    }
     let grants = (!is_named).then(|| UndeliveredJobs::new(handle.clone(), holdings(&claimed)));
     let known = if wants_dependencies && !claimed.is_empty() {
         Box::pin(dependencies::of_claimed(call, &claimed)).await

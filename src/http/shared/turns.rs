@@ -25,6 +25,11 @@ use crate::node::{CallerId, NotAppliedReason, SharedLimit};
 pub(super) const LONG_WAIT: Duration = Duration::from_millis(150);
 /// How many adds start in a round, beside one handshake, for every two threads.
 const ADDS_PER_ROUND: usize = 16;
+/// For each worker that finds no next job, a round starts one more add, up to this many times the usual number. Otherwise busy
+/// workers would always run out of jobs, and each job would cost a third request, a claim that waits.
+const EXTRA_FACTOR_MAX: usize = 3;
+/// The extra shrinks by this part in each round, so workers go first again once there is a backlog.
+const EXTRA_DECAY: usize = 16;
 /// A request counts as one more add for each of so many bytes.
 const BYTES_PER_ADD: u64 = 2 << 10;
 /// The most adds that wait, and the longest time. The limits of connections and of their first request bound the handshakes.
@@ -48,6 +53,8 @@ pub(crate) struct Turns {
 #[derive(Debug)]
 struct Line {
     per_round: usize,
+    /// What a round may start beyond that, because workers found no job.
+    extra: usize,
     /// What the last round has left. It is 0 while anybody waits.
     free: usize,
     is_newest_first: bool,
@@ -98,6 +105,12 @@ impl Turns {
         // Boxed, so that other calls don't carry its state.
         let turn = Box::pin(timeout(ADD_TIMEOUT, self.wait(&self.adds, (from, caller.0), cost)));
         turn.await.map_err(|_| overloaded())
+    }
+
+    /// Notes that a worker has ended its job, and has found no other.
+    pub(crate) fn note_idle_worker(&self) {
+        let mut line = lock(&self.adds);
+        line.extra = (line.extra + 1).min(EXTRA_FACTOR_MAX * line.per_round);
     }
 
     /// Waits until a handshake may start. Our own clients get separate turns, because they reuse their connections: behind a proxy,
@@ -158,6 +171,7 @@ impl Line {
         let (tickets, cursor) = (0, None);
         Mutex::new(Self {
             per_round,
+            extra: 0,
             free,
             is_newest_first,
             waiting,
@@ -172,7 +186,8 @@ impl Line {
     fn round(&mut self, pause: Duration) -> Option<Duration> {
         let longest = self.waiting.first_key_value().and(self.arrivals.first_key_value());
         let longest = longest.map(|(_, arrived)| arrived.elapsed());
-        self.free = self.per_round;
+        self.free = self.per_round + self.extra;
+        self.extra -= self.extra.div_ceil(EXTRA_DECAY);
         while self.free > 0
             && let Some((cost, signal)) = self.next(pause)
         {

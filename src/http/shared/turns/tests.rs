@@ -57,6 +57,25 @@ async fn a_round_starts_sixteen_adds_in_order_or_one_large_batch() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn more_adds_start_while_workers_find_no_job() {
+    let (turns, long_waits) = (Turns::new(2, &HttpMetrics::new()), Cell::new(0));
+    let mut waiters = adds(&turns, 2, 2_000, 0);
+    started(&mut waiters);
+    let mut rounds = rounds(&turns, &long_waits);
+    let mut next_round = || {
+        poll(&mut rounds);
+        started(&mut waiters).len()
+    };
+
+    turns.note_idle_worker();
+    assert_eq!((next_round(), next_round()), (17, 16));
+
+    (0..1_000).for_each(|_| turns.note_idle_worker());
+    let sizes: Vec<usize> = (0..32).map(|_| next_round()).collect();
+    assert_eq!((sizes[0], sizes[31]), (64, 16));
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_add_does_not_wait_behind_the_burst_of_another_token() {
     let (turns, long_waits) = (Turns::new(2, &HttpMetrics::new()), Cell::new(0));
     let (mut burst, mut other) = (adds(&turns, 2, 100, 0), adds(&turns, 3, 1, 0));
