@@ -103,7 +103,8 @@ impl RunState {
     }
 
     fn connection(&self, number: usize) -> Connection {
-        let server = &self.plan.servers[number % self.plan.servers.len()];
+        let index = if self.plan.at_leader { 0 } else { number % self.plan.servers.len() };
+        let server = &self.plan.servers[index];
         Connection::to(server, self.dialer.clone(), self.plan.access_token.as_ref())
     }
 
@@ -268,7 +269,7 @@ pub(super) async fn consume(run_state: Rc<RunState>, number: usize) {
         let next = (!plan.claims_apart).then_some(&*next);
         let (path, body) = completion(&held, is_one, next);
         if let Some(response) = run_state.ask(&mut connection, path, body).await {
-            run_state.note_completed(begun, completed(&response));
+            run_state.note_completed(begun, if is_one { 1 } else { completed(&response) });
             ended = next.map(|_| response);
         }
     }
@@ -345,6 +346,7 @@ mod tests {
     async fn a_refused_request_is_repeated_while_other_callers_add_jobs() {
         let plan = Plan {
             servers: vec![hyper::Uri::from_static("http://127.0.0.1:9")],
+            at_leader: false,
             access_token: None,
             trust: Trust::default(),
             work: WorkloadKind::Add,

@@ -25,8 +25,10 @@ pub enum WorkloadKind {
 /// One measurement.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// The servers' base URLs, at least one. Callers are spread over them.
+    /// The servers' base URLs, at least one.
     pub servers: Vec<Uri>,
+    /// Whether all callers connect to the leader. Otherwise, they are spread over the servers.
+    pub at_leader: bool,
     /// The access token, if the servers require a token.
     pub access_token: Option<AccessToken>,
     /// The servers to trust if they speak HTTPS.

@@ -61,6 +61,9 @@ pub(crate) struct BenchArgs {
     /// Share one client among all callers, which sends their simultaneous calls in batches.
     #[arg(long, conflicts_with = "batch")]
     coalesce: bool,
+    /// Connect all clients to the leader, as the client libraries do, instead of spreading them over the servers.
+    #[arg(long)]
+    at_leader: bool,
     /// Claim each job in a separate request, not with the completion of the previous job.
     #[arg(long)]
     claims_apart: bool,
@@ -171,6 +174,7 @@ impl BenchArgs {
             access_token: None,
             trust: Trust::default(),
             servers: addresses.iter().map(parse).collect::<Result<_, _>>()?,
+            at_leader: self.at_leader,
             work: match self.work {
                 Workload::Cycle => WorkloadKind::Cycle,
                 Workload::Add | Workload::Fill => WorkloadKind::Add,
