@@ -127,7 +127,7 @@ async fn on_submit(
     remaining: Duration,
 ) -> Vec<Result<Vec<Outcome>, AttemptError>> {
     // Enqueue all submissions before waiting for the first, so that they share a log entry.
-    let take_in = |submitted| node.requests.take_in(submitted, remaining);
+    let take_in = |submitted| node.requests.take_in(&submitted, remaining);
     let pending: Vec<_> = submitted.into_iter().map(take_in).collect();
     let mut responses = Vec::with_capacity(pending.len());
     let mut budget = ResponseByteBudget::default();

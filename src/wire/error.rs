@@ -115,6 +115,7 @@ impl fmt::Display for Code {
 }
 
 /// The body of every error response.
+// Clients tell an error in a batch by its first field (`one_pass.rs`), so new fields go last.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error, JsonSchema)]
 #[error("{error} ({code})")]
 pub struct ApiError {

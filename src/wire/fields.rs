@@ -7,7 +7,7 @@ mod batch;
 
 use std::{borrow::Cow, collections::BTreeMap, fmt, ops::RangeInclusive};
 
-use memchr::{memchr, memchr_iter, memchr2};
+use memchr::{memchr, memchr2};
 use schemars::JsonSchema;
 use serde::{
     Deserialize, Deserializer,
@@ -77,7 +77,10 @@ fn is_utf16(body: &[u8]) -> bool {
 
 /// The number of opening brackets, even in strings: an upper bound of [`depth`] that is ten times as fast.
 fn bracket_count(json: &[u8]) -> usize {
-    memchr_iter(b'[', json).count() + memchr_iter(b'{', json).count()
+    // With sums that fit a byte, the compiler counts many bytes at once.
+    let count =
+        |block: &[u8]| block.iter().map(|it| u8::from(matches!(it, b'[' | b'{'))).sum::<u8>();
+    json.chunks(128).map(|block| usize::from(count(block))).sum()
 }
 
 /// The deepest nesting of brackets outside strings. Meaningless for malformed JSON, which the parser rejects later.
@@ -550,7 +553,7 @@ impl Fields<'_> {
         let names = || self.fields.iter().map(|(name, _)| &**name);
         if self.fields.len() <= COMPARED_PAIRWISE_MAX {
             let is_repeated = |&(index, name): &_| names().take(index).any(|it| it == name);
-            return names().enumerate().find(is_repeated).map(|(_, name)| name);
+            return names().enumerate().filter(is_repeated).map(|(_, name)| name).min();
         }
 
         let mut sorted: Vec<&str> = names().collect();

@@ -82,3 +82,16 @@ pub struct AndNext<Answer, Jobs> {
     /// Only if the request has `next`: the worker's next job, or `null` if there is none. In `complete_batch`, a list.
     pub next: Jobs,
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn next_is_beside_the_items_of_a_batch() {
+        let body = br#"{"items":[{"work_id":"a","token":1,"next":{"node_id":"w"}}]}"#;
+        let batch = AndClaim::<CompleteBatchRequest<_>>::parse(body).unwrap();
+        let refusal = batch.request.items[0].as_ref().unwrap_err();
+        assert_eq!(refusal.error, "items[0]: `next` is not a field of this call.");
+    }
+}

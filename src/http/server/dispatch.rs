@@ -106,7 +106,7 @@ impl Dispatcher {
         connection: &Connection,
         mut request: Box<Request<RequestBody>>,
     ) -> hyper::Response<TrackedBody> {
-        let Connection { activity, slot, .. } = connection;
+        let Connection { activity, slot, last_token, .. } = connection;
         let (method, version) = (request.method().clone(), request.version());
         let (request_bytes, came_at) = (request.body().declared_bytes(), Instant::now());
         let mut is_last = slot.reserved().is_some();
@@ -129,13 +129,8 @@ impl Dispatcher {
                     Box::pin(signer(&self.server, peer, &mut request)).await.map_err(refuse)?;
             }
             let found = self.route(sqs_route, &mut request).await?;
-            let caller = self.authorize(
-                peer,
-                found.route,
-                &request,
-                signed_by.clone(),
-                &connection.last_token,
-            );
+            let token = signed_by.clone();
+            let caller = self.authorize(peer, found.route, &request, token, last_token);
             let caller = caller.await.map_err(refuse)?;
             is_last |= !slot.identify(caller.id());
             if is_last && !is_probe {

@@ -338,7 +338,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        node::{basics::codec, samples},
+        node::samples,
         queue::{BulkCommand, Fail, JobNumber, Operation, RequestId, Retry},
     };
 

@@ -214,7 +214,7 @@ impl RequestExecutor {
     /// Queues commands that another node forwarded. Fails if this node doesn't lead.
     pub(crate) fn take_in(
         &self,
-        submitted: CommandBatch,
+        submitted: &CommandBatch,
         remaining: Duration,
     ) -> Result<PendingSubmission<'_>, AttemptError> {
         if !self.routing.leads() {
