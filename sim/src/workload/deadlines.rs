@@ -122,7 +122,7 @@ fn last_passed_deadline(state: &State) -> Option<(u64, &'static str)> {
         };
         let (numbers, _) = state.numbers(&filter, None, JOBS_MAX);
         let ids = numbers.into_iter().filter_map(|number| state.id_of(number));
-        last = last.max(ids.map(|id| (deadline_in(id), queue)).max());
+        last = last.max(ids.map(|id| (deadline_in(&id), queue)).max());
     }
     last
 }
