@@ -161,6 +161,7 @@ class Cluster:
         home = self.folder
         peers = {peer: f"{self._hosts[peer]}:{PORT + 100 + peer}" for peer in VOTERS}
         named = {"QUEUE_PEER_ADVERTISE": peers[voter], "QUEUE_HOST_NAMES": self._hosts[voter], "QUEUE_AUTO_JOIN": "true"}
+        environment = self._environment | (named if self._has_names else {})
         with (home / f"n{voter}.log").open("ab") as log:
             self._voters[voter] = subprocess.Popen(
                 [
@@ -170,7 +171,7 @@ class Cluster:
                     *("--bootstrap-expect", str(len(self._numbers))),
                     *(("--join", ",".join(peers.values())) if len(self._numbers) > 1 else ()),
                 ],
-                env=self._environment | (named if self._has_names else {}),
+                env=environment,
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
