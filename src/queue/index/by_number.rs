@@ -155,7 +155,7 @@ impl JobMap {
     }
 
     /// Unpacks a job that is about to be read several times, until [`JobMap::pack_edited`].
-    pub(crate) fn unpack(&mut self, number: JobNumber) {
+    pub(crate) fn keep_unpacked(&mut self, number: JobNumber) {
         if let Some(StoredJob::Packed(..)) = self.stored(number) {
             self.get_mut(number);
         }
@@ -222,7 +222,7 @@ impl JobMap {
     }
 
     /// The jobs that aren't packed, which include all unfinished ones.
-    pub(crate) fn unpacked(&self) -> impl Iterator<Item = &Arc<Job>> {
+    pub(crate) fn whole_jobs(&self) -> impl Iterator<Item = &Arc<Job>> {
         self.after(Bound::Unbounded).filter_map(StoredJob::whole)
     }
 

@@ -1,6 +1,6 @@
 //! Finds jobs and tombstones by job id.
 
-use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
+use std::collections::BTreeMap;
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -22,21 +22,19 @@ pub(crate) enum JobOrTombstoneNumber {
 /// The locations, by the keys of the ids ([`chain::key_of`]). The ids themselves are only in the jobs and tombstones.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct IdIndex {
-    first: BTreeMap<u64, JobNumber>,
-    /// If several jobs have the same key: all of them except the lowest.
-    others: BTreeSet<(u64, JobNumber)>,
-    /// The halves of each tombstone's key, and the lower half of its number.
-    tombstones: DenseSet<(u32, u32, u32)>,
-    /// The upper halves of these numbers, and how many tombstones have each. Nearly always, there is only one.
-    upper_halves: BTreeMap<u32, usize>,
+    jobs: NumbersByKey,
+    tombstones: NumbersByKey,
 }
 
 impl IdIndex {
-    /// Returns the locations that may belong to this id. The caller must compare the ids there.
+    /// Returns the locations that may belong to this id. The caller must compare the ids there. A location may be empty.
     pub(crate) fn of(&self, id: &JobId) -> impl Iterator<Item = JobOrTombstoneNumber> {
-        let key = key(id);
-        let jobs = self.first.get(&key).copied().into_iter().chain(self.others_of(key));
-        jobs.map(JobOrTombstoneNumber::Job).chain(self.tombstones_of(key))
+        self.of_key(key(id))
+    }
+
+    fn of_key(&self, key: u64) -> impl Iterator<Item = JobOrTombstoneNumber> {
+        let jobs = self.jobs.of(key).map(job_location);
+        jobs.chain(self.tombstones.of(key).map(tombstone_location))
     }
 
     /// Returns the first result of `pick` for the locations of [`IdIndex::of`].
@@ -45,88 +43,104 @@ impl IdIndex {
         id: &JobId,
         pick: impl Fn(JobOrTombstoneNumber) -> Option<T>,
     ) -> Option<T> {
-        let (key, pick_job) = (key(id), |number| pick(JobOrTombstoneNumber::Job(number)));
-        if let Some(first) = self.first.get(&key) {
-            let found = pick_job(*first).or_else(|| self.others_of(key).find_map(pick_job));
-            if found.is_some() {
-                return found;
-            }
+        let key = key(id);
+        let job = self.jobs.of(key).map(job_location).find_map(&pick);
+        if job.is_some() || self.tombstones.is_empty() {
+            return job;
         }
-        if self.upper_halves.is_empty() { None } else { self.tombstones_of(key).find_map(&pick) }
-    }
-
-    fn others_of(&self, key: u64) -> impl Iterator<Item = JobNumber> {
-        // There are hardly ever any, and a range lookup costs more than a key lookup.
-        let others = (!self.others.is_empty()).then(|| self.others.range((key, JobNumber(0))..));
-        let others = others.into_iter().flatten();
-        others.take_while(move |other| other.0 == key).map(|other| other.1)
-    }
-
-    fn tombstones_of(&self, key: u64) -> impl Iterator<Item = JobOrTombstoneNumber> {
-        let (high, low) = halves(key);
-        let entries = self.tombstones.between((high, low, 0), (high, low, u32::MAX));
-        let numbers = entries.flat_map(|(_, _, lower)| {
-            self.upper_halves.keys().map(move |upper| u64::from(*upper) << 32 | u64::from(lower))
-        });
-        numbers.map(TombstoneNumber).map(JobOrTombstoneNumber::Tombstone)
+        self.tombstones.of(key).map(tombstone_location).find_map(&pick)
     }
 
     pub(crate) fn insert_job(&mut self, id: &JobId, number: JobNumber) {
-        let key = key(id);
-        match self.first.entry(key) {
-            Entry::Vacant(entry) => _ = entry.insert(number),
-            Entry::Occupied(mut entry) => {
-                let first = *entry.get();
-                entry.insert(first.min(number));
-                self.others.insert((key, first.max(number)));
-            }
-        }
+        self.jobs.insert(key(id), number.0);
     }
 
     pub(crate) fn remove_job(&mut self, id: &JobId, number: JobNumber) {
-        let key = key(id);
-        if self.others.remove(&(key, number)) {
-            return;
-        }
-        let next = self.others_of(key).next();
-        if let Some(next) = next {
-            self.first.insert(key, next);
-            self.others.remove(&(key, next));
-        } else {
-            self.first.remove(&key);
-        }
+        self.jobs.remove(key(id), number.0);
     }
 
     pub(crate) fn insert_tombstone(&mut self, id: &JobId, number: TombstoneNumber) {
-        let ((high, low), (upper, lower)) = (halves(key(id)), halves(number.0));
-        self.tombstones.insert((high, low, lower));
-        *self.upper_halves.entry(upper).or_default() += 1;
+        self.tombstones.insert(key(id), number.0);
     }
 
     pub(crate) fn remove_tombstone(&mut self, id: &JobId, number: TombstoneNumber) {
-        let ((high, low), (upper, lower)) = (halves(key(id)), halves(number.0));
-        self.tombstones.remove((high, low, lower));
+        self.tombstones.remove(key(id), number.0);
+    }
+
+    /// The locations that share their key with another.
+    pub(crate) fn with_shared_keys(&self) -> impl Iterator<Item = JobOrTombstoneNumber> {
+        let mut keys: Vec<u64> = self.jobs.keys().chain(self.tombstones.keys()).collect();
+        keys.sort_unstable();
+
+        let runs = keys.chunk_by(|one, next| one == next);
+        let shared: Vec<u64> = runs.filter(|run| run.len() > 1).map(|run| run[0]).collect();
+        shared.into_iter().flat_map(|key| self.of_key(key))
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.jobs.len() + self.tombstones.len()
+    }
+}
+
+fn job_location(number: u64) -> JobOrTombstoneNumber {
+    JobOrTombstoneNumber::Job(JobNumber(number))
+}
+
+fn tombstone_location(number: u64) -> JobOrTombstoneNumber {
+    JobOrTombstoneNumber::Tombstone(TombstoneNumber(number))
+}
+
+/// Pairs of a key and a number, in 12 bytes each. A B-tree would take 36.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct NumbersByKey {
+    entries: DenseSet<Entry>,
+    /// The upper halves of the numbers, and how many numbers have each. Nearly always, there is only one.
+    upper_halves: BTreeMap<u32, usize>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[repr(Rust, packed(4))]
+struct Entry {
+    key: u64,
+    lower_half: u32,
+}
+
+impl NumbersByKey {
+    /// The numbers with this key. If there are several upper halves, it also returns numbers that were never inserted.
+    fn of(&self, key: u64) -> impl Iterator<Item = u64> {
+        let first = Entry { key, lower_half: 0 };
+        let last = Entry { key, lower_half: u32::MAX };
+        self.entries.between(first, last).flat_map(|entry| {
+            let lower = u64::from(entry.lower_half);
+            self.upper_halves.keys().map(move |upper| u64::from(*upper) << 32 | lower)
+        })
+    }
+
+    fn insert(&mut self, key: u64, number: u64) {
+        let (upper, lower_half) = halves(number);
+        self.entries.insert(Entry { key, lower_half });
+        *self.upper_halves.entry(upper).or_default() += 1;
+    }
+
+    fn remove(&mut self, key: u64, number: u64) {
+        let (upper, lower_half) = halves(number);
+        self.entries.remove(Entry { key, lower_half });
         match self.upper_halves.get_mut(&upper) {
             Some(count) if *count > 1 => *count -= 1,
             _ => _ = self.upper_halves.remove(&upper),
         }
     }
 
-    /// The locations that may share their key with another: for each such key, all except at most one.
-    pub(crate) fn others(&self) -> impl Iterator<Item = JobOrTombstoneNumber> {
-        let mut previous = None;
-        let keys =
-            self.tombstones.iter().map(|(high, low, _)| u64::from(high) << 32 | u64::from(low));
-        let shared = keys.filter(move |key| {
-            previous.replace(*key) == Some(*key) || self.first.contains_key(key)
-        });
-        let shared: BTreeSet<u64> = shared.collect();
-        let jobs = self.others.iter().map(|other| JobOrTombstoneNumber::Job(other.1));
-        jobs.chain(shared.into_iter().flat_map(|key| self.tombstones_of(key)))
+    fn keys(&self) -> impl Iterator<Item = u64> {
+        self.entries.iter().map(|entry| entry.key)
     }
 
-    pub(crate) fn len(&self) -> usize {
-        self.first.len() + self.others.len() + self.upper_halves.values().sum::<usize>()
+    fn len(&self) -> usize {
+        self.upper_halves.values().sum()
+    }
+
+    fn is_empty(&self) -> bool {
+        self.upper_halves.is_empty()
     }
 }
 
@@ -176,11 +190,11 @@ mod tests {
             let mut places = IdIndex::default();
             places.insert_job(&twins[1], numbers[1]);
             places.insert_job(&twins[0], numbers[0]);
-            assert_eq!(places.of(&twins[0]).collect::<Vec<_>>(), at);
-            assert_eq!(places.others().collect::<Vec<_>>(), [at[1]]);
+            assert_eq!(places.of(&twins[0]).collect::<Vec<_>>(), [at[1], at[0]]);
+            assert_eq!(places.with_shared_keys().collect::<Vec<_>>(), [at[1], at[0]]);
             places.remove_job(&twins[gone], numbers[gone]);
             assert_eq!(places.of(&twins[0]).collect::<Vec<_>>(), [at[1 - gone]]);
-            assert_eq!((places.len(), places.others().count()), (1, 0));
+            assert_eq!((places.len(), places.with_shared_keys().count()), (1, 0));
         }
     }
 

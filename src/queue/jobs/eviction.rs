@@ -47,7 +47,7 @@ impl State {
         // Clients may still read the results of jobs that have just ended. So these stay for 1/3600 of the default retention: 1 s.
         let before = self.default_end_at_age(self.limits.retention_ms / 3_600);
         if let Some(number) = self.indexes.timers.first_to_leave(before) {
-            self.jobs.unpack(number);
+            self.jobs.keep_unpacked(number);
             if self.is_needed(number) || self.has_fresh_rows(&self.job_numbered(number)) {
                 self.retain_anew(number);
             } else if !self.is_short && self.is_kept_for_parent(number) {

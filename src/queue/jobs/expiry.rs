@@ -207,7 +207,7 @@ impl State {
     fn tombstone_next(&mut self) -> bool {
         let due = self.indexes.timers.due_to_reap(self.clock, &self.retention);
         let Some(number) = due.filter(|_| self.can_add_tombstones()) else { return false };
-        self.jobs.unpack(number);
+        self.jobs.keep_unpacked(number);
         if self.becomes_dead_letter(&self.job_numbered(number)) {
             self.keep_dead_letter(number);
         } else if self.is_needed(number) || self.is_kept_for_parent(number) {

@@ -12,7 +12,7 @@ impl State {
     /// Fails the unfinished jobs whose payload [is lost](StoredPayload::is_lost). It is no command: only a restore calls it, before
     /// the state is replicated. The next entries update the jobs that depend on them.
     pub fn fail_jobs_without_payload(&mut self) {
-        let lost = self.jobs.unpacked().filter(|job| {
+        let lost = self.jobs.whole_jobs().filter(|job| {
             job.payload.stored().is_some_and(StoredPayload::is_lost)
                 && !self.state_now(job).is_terminal()
         });

@@ -26,7 +26,7 @@ impl State {
                 topics.any(|topic| *topic == wait.name) && self.awaits_by_name(job, &wait.name)
             })
         };
-        let woken: Vec<_> = (self.jobs.unpacked())
+        let woken: Vec<_> = (self.jobs.whole_jobs())
             .filter(|job| has_message(job) && self.purged_as(job).is_none())
             .map(|job| job.number)
             .collect();
