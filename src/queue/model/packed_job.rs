@@ -17,7 +17,7 @@ use crate::{
             Attempt, AttemptFlags, AttemptOutcome, EndState, JobEnd, OptionalFields, Phase,
             WorkerOutput,
         },
-        tags::Tags,
+        tags::{self, Tags},
         worker_id::WorkerId,
     },
 };
@@ -169,7 +169,58 @@ impl PackedJob {
         WallMs(take_number(rest))
     }
 
+    /// The value of a tag. Unlike [`PackedJob::unpack`], this allocates nothing.
+    pub(crate) fn tag(&self, name: &str) -> Option<&str> {
+        tags::value_in(as_str(self.fields().tags), name)
+    }
+
     pub(crate) fn unpack(&self, number: JobNumber) -> Job {
+        let fields = self.fields();
+
+        let attempt = Attempt {
+            number: 1,
+            token: fields.token,
+            worker: WorkerId(as_str(fields.worker).into()),
+            request_id: RequestId(as_str(fields.request_id).into()),
+            arguments: fields.arguments,
+            claimed_at: fields.claimed_at,
+            flags: fields.flags,
+            ended: Some(AttemptOutcome::plainly(AttemptEnd::Completed, fields.ended_at)),
+        };
+        let end = JobEnd {
+            how: EndState::Completed,
+            at: fields.ended_at,
+            reap_at: fields.reap_at,
+            run_at: WallMs(0),
+        };
+        let payload = match fields.stored_payload {
+            Some(stored) => PayloadBytes::Stored(stored),
+            None => PayloadBytes::Here(Bytes::copy_from_slice(fields.payload)),
+        };
+        let mut job = Job {
+            number,
+            id: JobId(as_str(fields.id).into()),
+            content_hash: fields.content_hash,
+            attributes: Arc::clone(&self.attributes),
+            payload,
+            attempts_used: 1,
+            attempts_lost: 0,
+            added_at: fields.added_at,
+            phase: Phase::Ended(end),
+            attempts: thin_vec![attempt],
+            extras: None,
+        };
+
+        if !fields.tags.is_empty() {
+            job.extras.get_or_insert_default().tags = Some(Tags(as_str(fields.tags).into()));
+        }
+        if !fields.result.is_empty() {
+            job.report_mut().result = Some(Bytes::copy_from_slice(fields.result));
+        }
+        job
+    }
+
+    fn fields(&self) -> PackedFields<'_> {
         let rest = &mut &self.bytes[..];
         let stored_payload = take_stored_payload(rest);
 
@@ -182,39 +233,43 @@ impl PackedJob {
         let ended_at = WallMs(claimed_at.0.wrapping_add(take_number(rest)));
         let reap_at = ClockMs(take_number(rest));
 
-        let id = JobId(take_str(rest).into());
-        let worker = WorkerId(take_str(rest).into());
-        let request_id = RequestId(take_str(rest).into());
-        let tags = take_str(rest);
-        let result = take_text(rest);
-        let payload = Bytes::copy_from_slice(take_text(rest));
-
-        let ended = Some(AttemptOutcome::plainly(AttemptEnd::Completed, ended_at));
-        let attempt =
-            Attempt { number: 1, token, worker, request_id, arguments, claimed_at, flags, ended };
-        let end = JobEnd { how: EndState::Completed, at: ended_at, reap_at, run_at: WallMs(0) };
-        let mut job = Job {
-            number,
-            id,
-            content_hash,
-            attributes: Arc::clone(&self.attributes),
-            payload: stored_payload.map_or(PayloadBytes::Here(payload), PayloadBytes::Stored),
-            attempts_used: 1,
-            attempts_lost: 0,
+        PackedFields {
+            stored_payload,
             added_at,
-            phase: Phase::Ended(end),
-            attempts: thin_vec![attempt],
-            extras: None,
-        };
-
-        if !tags.is_empty() {
-            job.extras.get_or_insert_default().tags = Some(Tags(tags.into()));
+            content_hash,
+            arguments,
+            flags,
+            token,
+            claimed_at,
+            ended_at,
+            reap_at,
+            id: take_text(rest),
+            worker: take_text(rest),
+            request_id: take_text(rest),
+            tags: take_text(rest),
+            result: take_text(rest),
+            payload: take_text(rest),
         }
-        if !result.is_empty() {
-            job.report_mut().result = Some(Bytes::copy_from_slice(result));
-        }
-        job
     }
+}
+
+/// The fields of a packed job, in their order. Absent texts are empty.
+struct PackedFields<'job> {
+    stored_payload: Option<StoredPayload>,
+    added_at: WallMs,
+    content_hash: u64,
+    arguments: u64,
+    flags: AttemptFlags,
+    token: Token,
+    claimed_at: WallMs,
+    ended_at: WallMs,
+    reap_at: ClockMs,
+    id: &'job [u8],
+    worker: &'job [u8],
+    request_id: &'job [u8],
+    tags: &'job [u8],
+    result: &'job [u8],
+    payload: &'job [u8],
 }
 
 fn take_stored_payload(rest: &mut &[u8]) -> Option<StoredPayload> {
@@ -258,8 +313,8 @@ fn take_text<'bytes>(rest: &mut &'bytes [u8]) -> &'bytes [u8] {
     rest.split_off(..usize::from(len)).expect("`pack` wrote as many bytes")
 }
 
-fn take_str<'bytes>(rest: &mut &'bytes [u8]) -> &'bytes str {
-    str::from_utf8(take_text(rest)).expect("`pack` wrote a string")
+fn as_str(text: &[u8]) -> &str {
+    str::from_utf8(text).expect("`pack` wrote a string")
 }
 
 #[cfg(test)]

@@ -43,8 +43,7 @@ impl Tags {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
-        let mut rest = &*self.0;
-        std::iter::from_fn(move || Some((take(&mut rest)?, take(&mut rest)?)))
+        pairs(&self.0)
     }
 
     /// The size of all names and values, bytes.
@@ -54,7 +53,7 @@ impl Tags {
 
     /// The value of a tag.
     pub fn get(&self, name: &str) -> Option<&str> {
-        self.iter().find(|tag| tag.0 == name).map(|tag| tag.1)
+        value_in(&self.0, name)
     }
 
     /// Copies the tags into a map.
@@ -63,6 +62,15 @@ impl Tags {
         map.extend(self.iter().map(|(name, value)| (name.to_owned(), value.to_owned())));
         map
     }
+}
+
+/// The value of a tag in the text of [`Tags`].
+pub(super) fn value_in<'tags>(text: &'tags str, name: &str) -> Option<&'tags str> {
+    pairs(text).find(|tag| tag.0 == name).map(|tag| tag.1)
+}
+
+fn pairs(mut rest: &str) -> impl Iterator<Item = (&str, &str)> {
+    std::iter::from_fn(move || Some((take(&mut rest)?, take(&mut rest)?)))
 }
 
 /// Takes the first text, with its length.

@@ -14,7 +14,6 @@ use crate::{
     index::by_number::{JobRef, StoredJob},
     index::{bit_set::SparseBitSet, counts::StateCounts},
     model::job::Job,
-    model::packed_job::PackedJob,
     read::{
         errors::{self, without_dependency},
         search::{contains, payload_contains},
@@ -347,7 +346,10 @@ impl Filter {
 
     /// `false` if a packed job can't match. Most searches are for other jobs, and needn't unpack these.
     fn may_match(&self, job: StoredJob<'_>) -> bool {
-        let StoredJob::Packed(_, PackedJob { attributes, .. }) = job else { return true };
+        let StoredJob::Packed(_, job) = job else { return true };
+        let attributes = &job.attributes;
+        let has_tag = |(name, value): &(String, String)| job.tag(name) == Some(value);
+
         self.has_queue(&attributes.queue)
             && (self.states.is_empty() || self.states.contains(&JobState::Completed))
             && self.work_type.as_ref().is_none_or(|work_type| *work_type == attributes.work_type)
@@ -358,6 +360,7 @@ impl Filter {
             && self.error_group.is_none()
             && self.waiting_for.is_none()
             && self.is_retrying != Some(true)
+            && self.tags.iter().all(has_tag)
     }
 
     /// Whether a job matches all of the filter except the ids and the text.

@@ -49,6 +49,10 @@ fn a_completed_job_is_packed_with_its_payload_tags_and_result() {
 
         let stored = fixture.state.jobs.stored(FIRST).unwrap().stored_payload();
         assert_eq!(stored.is_some(), payload_bytes >= crate::STORED_MIN);
+
+        let packed = PackableJob::of(&job).unwrap().pack();
+        assert_eq!(packed.tag("user"), Some(new.tags["user"].as_str()));
+        assert_eq!(packed.tag("other"), None);
     }
 }
 
