@@ -23,7 +23,7 @@ pub(super) async fn add(mut call: Call) -> Result<Reply, Failure> {
     let request = AddRequest::parse(&call.body_alone()?)?;
     let hint = JobHint::of(&request);
     let job = call.new_job(request, 0, call.idempotency_key.as_ref())?;
-    let outcome = call.submit_one(command::add_job(job)).await?;
+    let outcome = call.submit_one(command::add([job])).await?;
     let (added, rev) = accepted(outcome, SingleOrBatch::Alone, present::added_one)?;
     let mut item = present::added_item(added.clone());
     call.attach_hints(vec![(hint, &mut item)], rev).await;
@@ -78,7 +78,7 @@ async fn add_each(
     for job in jobs {
         match job {
             Ok(job) => {
-                commands.push(command::add_job(job));
+                commands.push(command::add([job]));
                 refusals.push(None);
             }
             Err(error) => refusals.push(Some(error)),

@@ -62,6 +62,11 @@ impl JobToAdd {
         }
         Self { job: new_job(id, request), conditions, is_private, mode }
     }
+
+    /// Whether [`Command::Add`] can add the job.
+    fn is_plain(&self) -> bool {
+        self.conditions.is_empty() && !self.is_private && self.mode.is_none()
+    }
 }
 
 pub(super) fn need((name, need): (String, wire::Need)) -> (Arc<str>, Need) {
@@ -83,25 +88,21 @@ fn has((name, has): (String, wire::Resource)) -> (Arc<str>, Resource) {
 
 /// The command that adds the job of a request, with this id.
 pub fn add_one(id: JobId, request: wire::AddRequest) -> Command {
-    add_job(JobToAdd::new(id, request))
-}
-
-/// Like [`add`], for one job.
-pub(crate) fn add_job(wanted: JobToAdd) -> Command {
-    let is_plain = wanted.conditions.is_empty() && !wanted.is_private && wanted.mode.is_none();
-    if is_plain { Command::Add(Add { jobs: vec![wanted.job] }) } else { add(vec![wanted]) }
+    add([JobToAdd::new(id, request)])
 }
 
 /// The command that adds jobs. It is the shortest one that fits.
-pub(crate) fn add(wanted: Vec<JobToAdd>) -> Command {
-    let modes = modes(&wanted);
-    let add = with_conditions(wanted);
-    if let Some(modes) = modes {
-        Command::AddUnique(Box::new(AddUnique { add, modes }))
-    } else if add.conditions.is_empty() && add.private.is_empty() {
-        Command::Add(Add { jobs: add.jobs })
-    } else {
-        Command::AddWith(add)
+pub(crate) fn add(wanted: impl AsRef<[JobToAdd]> + IntoIterator<Item = JobToAdd>) -> Command {
+    if wanted.as_ref().iter().all(JobToAdd::is_plain) {
+        let jobs = wanted.into_iter().map(|wanted| wanted.job).collect();
+        return Command::Add(Add { jobs });
+    }
+
+    let modes = modes(wanted.as_ref());
+    let add = with_conditions(wanted.into_iter().collect());
+    match modes {
+        Some(modes) => Command::AddUnique(Box::new(AddUnique { add, modes })),
+        None => Command::AddWith(add),
     }
 }
 
