@@ -45,7 +45,7 @@ def add_many() -> int:
 
 
 def set_schedules() -> int:
-    times = ("--cron", "0 3 29 2 *", "--time-zone", "Europe/Berlin")
+    times = ("--cron", "30 3 * * *", "--time-zone", "Europe/Berlin")
     for number in range(COUNT):
         queue("schedule", "set", f"{NAME}-{number}", NAME, *times, "--payload", PAYLOAD)
     return COUNT

@@ -113,7 +113,7 @@ func result() int {
 }
 
 func setSchedules() int {
-	schedule := quorate.Schedule{Cron: "0 3 29 2 *", TimeZone: "Europe/Berlin"}
+	schedule := quorate.Schedule{Cron: "30 3 * * *", TimeZone: "Europe/Berlin"}
 	for number := range count {
 		check(noop.SetSchedule(background, client, fmt.Sprint(name, "-", number), schedule, textArgs{text}))
 	}

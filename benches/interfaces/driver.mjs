@@ -60,7 +60,7 @@ const actions = {
   },
 
   async "set-schedules"() {
-    const schedule = { cron: "0 3 29 2 *", timeZone: "Europe/Berlin", job: { payload: { text }, queue: name } };
+    const schedule = { cron: "30 3 * * *", timeZone: "Europe/Berlin", job: { payload: { text }, queue: name } };
     for (let number = 0; number < count; number++) await app.client.setSchedule(`${name}-${number}`, schedule);
     return count;
   },

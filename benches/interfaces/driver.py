@@ -56,7 +56,7 @@ def add_many() -> int:
 
 def set_schedules() -> int:
     for number in range(COUNT):
-        app.client.set_schedule(f"{NAME}-{number}", {"text": TEXT}, cron="0 3 29 2 *", time_zone="Europe/Berlin", queue=NAME)
+        app.client.set_schedule(f"{NAME}-{number}", {"text": TEXT}, cron="30 3 * * *", time_zone="Europe/Berlin", queue=NAME)
     return COUNT
 
 

@@ -15,10 +15,11 @@ use quorate_client::{
     Claimed, Client, Failure, ListRequest, Task, Tasks, Worker,
     queue::JobState,
     wire::{
-        AddBatchRequest, BackupQuery, ClaimRequest, LogItem, LogsQuery, MissedTimes, Overlapping,
-        SetScheduleRequest, WriteLogsRequest,
+        AddBatchRequest, BackupQuery, ClaimRequest, Item, LogItem, LogStatus, LogsQuery,
+        MissedTimes, Overlapping, SetScheduleRequest, WriteLogsRequest,
     },
 };
+use tokio::time::sleep;
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 /// `{"text": …}`.
@@ -29,6 +30,7 @@ type Count = HashMap<String, usize>;
 const SLOTS: usize = 64;
 const BATCH_JOBS_MAX: usize = 1000;
 const BATCH_BYTES_MAX: usize = 1 << 20;
+const DROPPED_PAUSE: Duration = Duration::from_millis(20);
 
 fn payload(text: &str) -> Text {
     Text::from([("text".to_owned(), text.to_owned())])
@@ -48,15 +50,21 @@ async fn parent(child: Task<Text, usize>, args: Count, job: Claimed) -> Result<u
     Ok(results.iter().sum())
 }
 
-/// The client has no buffer for logs, so the job sends all its lines at once.
+/// The client has no buffer for logs, so the job sends all its lines at once, until they are stored.
 async fn log(client: Client, args: Count, job: Claimed) -> Result<usize, Failure> {
     let line = "x".repeat(89) + "\n";
     let text = line.repeat(args["count"]);
     let item =
         LogItem { work_id: job.work_id.clone(), token: job.token, offset: 0, text, last: true };
 
-    client.write_logs(&WriteLogsRequest { items: vec![item] }).await?;
-    Ok(args["count"])
+    let request = WriteLogsRequest { items: vec![item] };
+    loop {
+        let receipts = client.write_logs(&request).await?.value.items;
+        if matches!(&receipts[..], [Item::Done(it)] if it.status == LogStatus::Stored) {
+            return Ok(args["count"]);
+        }
+        sleep(DROPPED_PAUSE).await;
+    }
 }
 
 struct Driver {
@@ -116,7 +124,7 @@ impl Driver {
         for number in 0..self.count {
             let name = format!("{}-{number}", self.name).parse()?;
             let schedule = SetScheduleRequest {
-                cron: Some("0 3 29 2 *".to_owned()),
+                cron: Some("30 3 * * *".to_owned()),
                 time_zone: Some("Europe/Berlin".to_owned()),
                 every_ms: None,
                 job: self.noop().request(&payload(&self.text))?,

@@ -26,6 +26,8 @@ PREPARED = "prepared"
 LOG_LINE = "x" * 89 + "\n"
 #: The time limit of one measurement, s.
 TIMEOUT = 60
+#: The same where a lost log would never arrive.
+LOG_TIMEOUT = 6
 
 
 class WorkNotDone(Exception):
@@ -37,12 +39,12 @@ def expect(what: str, found: int, wanted: int) -> None:
         raise WorkNotDone(f"{found} {what} instead of {wanted}")
 
 
-def wait_for(condition: Callable[[], bool], what: str, began: float) -> float:
+def wait_for(condition: Callable[[], bool], what: str, began: float, timeout: float = TIMEOUT) -> float:
     """Return the seconds until the condition holds. Its polls get rarer, so that they cost little and add at most 2 %."""
     while not condition():
         elapsed = time.perf_counter() - began
-        if elapsed > TIMEOUT:
-            raise WorkNotDone(f"not within {TIMEOUT} s: {what}")
+        if elapsed > timeout:
+            raise WorkNotDone(f"not within {timeout} s: {what}")
         time.sleep(max(0.0005, elapsed / 50))
     return time.perf_counter() - began
 
@@ -180,7 +182,7 @@ def prepare_tags(cluster: Cluster, count: int, text: str) -> None:
 
 
 def prepare_schedules(cluster: Cluster, count: int, text: str) -> None:
-    schedule = {"cron": "0 3 29 2 *", "time_zone": "Europe/Berlin", "job": {"payload": {"text": text}}}
+    schedule = {"cron": "30 3 * * *", "time_zone": "Europe/Berlin", "job": {"payload": {"text": text}}}
     with ThreadPoolExecutor(8) as threads:
         list(threads.map(lambda number: cluster.call("PUT", f"/schedules/s{number}", schedule), range(count)))
 
@@ -251,14 +253,19 @@ def time_log_lines(trial: Trial) -> float:
 
 
 def time_logging_jobs(trial: Trial) -> float:
+    unseen = [f"{trial.name}-{number}" for number in range(trial.count - 1, -1, -23)]
+
+    def has_sampled_logs() -> bool:
+        while unseen and trial.log_lines(unseen[-1]) == 1:
+            unseen.pop()
+        return not unseen
+
+    # The servers' allowance for logs refills after the previous trial.
+    if trial.count > 100:
+        time.sleep(0.5)
     with trial.worker("log"):
         began = trial.drain("log", {"count": 1})
-        last_id = f"{trial.name}-{trial.count - 1}"
-        seconds = wait_for(lambda: trial.log_lines(last_id) == 1, "the last job's line is stored", began)
-
-    sample = range(0, trial.count, 23)
-    expect("sampled logs", sum(trial.log_lines(f"{trial.name}-{number}") for number in sample), len(sample))
-    return seconds
+        return wait_for(has_sampled_logs, "the log of every 23rd job is stored", began, LOG_TIMEOUT)
 
 
 def time_reading(action: str, trial: Trial) -> float:
@@ -336,7 +343,7 @@ FEATURES = [
     Feature("set-schedules", "schedules", (37, 730), NATIVE, time_setting_schedules, cli_forks=True),
     Feature("list-schedules", "schedules", (37, 2300), NATIVE, partial(time_reading, "list-schedules"), prepare_schedules),
     Feature("write-log", "lines", (37, 2300), NATIVE, time_log_lines),
-    Feature("logging-jobs", "jobs", (37, 730), NATIVE, time_logging_jobs, cli_forks=True),
+    Feature("logging-jobs", "jobs", (37, 2300), NATIVE, time_logging_jobs, cli_forks=True),
     Feature("read-log", "lines", (37, 23_000), NATIVE, partial(time_reading, "read-log"), prepare_log),
     Feature("list-state", "jobs", (37, 23_000), NATIVE, partial(time_reading, "list-state"), prepare_states),
     Feature("list-tag", "jobs", (37, 23_000), NATIVE, partial(time_reading, "list-tag"), prepare_tags),

@@ -23,6 +23,7 @@ const (
 	batchJobsMax  = 1000
 	batchBytesMax = 1 << 20
 	sqsBatchMax   = 10
+	droppedPause  = 20 * time.Millisecond
 )
 
 type object = map[string]any
@@ -139,6 +140,25 @@ func (j job) parent() (int, bool) {
 	}
 }
 
+// sendLogs repeats the pieces that the servers drop.
+func sendLogs(pieces []object) {
+	for len(pieces) > 0 {
+		var response struct{ Items []struct{ Status string } }
+		post("/work/logs", object{"items": pieces}, &response)
+
+		var dropped []object
+		for index, receipt := range response.Items {
+			if receipt.Status == "dropped" {
+				dropped = append(dropped, pieces[index])
+			}
+		}
+		if len(dropped) > 0 {
+			time.Sleep(droppedPause)
+		}
+		pieces = dropped
+	}
+}
+
 // work claims a job for each slot, and sends their logs and results together.
 func work() {
 	for {
@@ -163,9 +183,7 @@ func work() {
 			}
 		}
 
-		if len(logs) > 0 {
-			post("/work/logs", object{"items": logs}, nil)
-		}
+		sendLogs(logs)
 		if len(completions) > 0 {
 			post("/work/complete_batch", object{"items": completions}, nil)
 		}
@@ -199,7 +217,7 @@ func result() int {
 }
 
 func setSchedules() int {
-	schedule := object{"cron": "0 3 29 2 *", "time_zone": "Europe/Berlin", "job": noopJob(text)}
+	schedule := object{"cron": "30 3 * * *", "time_zone": "Europe/Berlin", "job": noopJob(text)}
 	for number := range count {
 		send(newRequest("PUT", fmt.Sprint("/schedules/", name, "-", number), schedule), nil)
 	}

@@ -14,7 +14,7 @@ log lines 90 bytes. Every measurement checks its counts; the script exits with 1
     result               One caller adds a job and waits for its result, which a worker of the same interface returns.
     steps, children      One workflow runs empty steps, or gathers empty children and reads their results.
     write-log            One job writes lines, until all can be read. HTTP and Rust have no buffer, and send them in one call.
-    logging-jobs         Like `process`, but each job writes one line, and the time lasts until the last job's line can be read.
+    logging-jobs         Like `process`, but each job writes one line, and the time lasts until every 23rd job's line is read.
     list-…, read-log     All pages are read. The jobs to find are among 23,000 others. Half of the tagged jobs are completed.
     backup               The backup is written to a file, and fsynced.
     outbox               From the commit of all rows until a running relay has added their jobs, beside `queue add --file`.
