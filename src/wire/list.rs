@@ -14,8 +14,8 @@ use super::{
 };
 use crate::queue::{JobNumber, JobState, QueueName, Rev, WorkType};
 
-/// The default `limit`.
-const LIMIT_DEFAULT: u32 = 100;
+/// The default `limit` of a list of jobs.
+pub const LIST_LIMIT_DEFAULT: u32 = 100;
 const KINDS: NonStringParameters = NonStringParameters {
     lists: &["state"],
     repeated: &["tag"],
@@ -73,7 +73,7 @@ impl ListQuery {
             work_type: fields.name("work_type", WorkType::parse)?,
             tags: tags(fields)?,
             past: Past::of_fields(fields)?,
-            limit: limit(fields)?.unwrap_or(LIMIT_DEFAULT),
+            limit: limit(fields)?.unwrap_or(LIST_LIMIT_DEFAULT),
             after: cursor(fields)?,
             freshness: freshness(fields)?,
         })

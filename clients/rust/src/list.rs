@@ -2,11 +2,11 @@
 
 use crate::{
     queue::{JobState, QueueName, WorkType},
-    wire::{Past, percent_encoded},
+    wire::{LIST_LIMIT_DEFAULT, Past, percent_encoded},
 };
 
 /// Conditions that all must be met, for `GET /work/list`, `/work/count` and `/work/errors`.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListRequest {
     /// The queue of the jobs.
     pub queue: Option<QueueName>,
@@ -18,10 +18,24 @@ pub struct ListRequest {
     pub tags: Vec<(String, String)>,
     /// Further conditions.
     pub past: Past,
-    /// The most jobs to return, 1–1000.
+    /// The most jobs to return, 1–1000. The default is 100, as in the HTTP API.
     pub limit: u32,
     /// The `next` of the previous page, unchanged; `None`: start with the first job.
     pub after: Option<String>,
+}
+
+impl Default for ListRequest {
+    fn default() -> Self {
+        Self {
+            queue: None,
+            states: Vec::new(),
+            work_type: None,
+            tags: Vec::new(),
+            past: Past::default(),
+            limit: LIST_LIMIT_DEFAULT,
+            after: None,
+        }
+    }
 }
 
 impl ListRequest {
@@ -60,6 +74,13 @@ mod tests {
         queue::WorkerId,
         wire::{ErrorGroupId, ListQuery},
     };
+
+    #[test]
+    fn the_default_page_is_as_long_as_the_servers() {
+        let path = ListRequest::default().path("");
+        let sent = ListQuery::parse(path.strip_prefix('?')).unwrap();
+        assert_eq!(sent.limit, ListQuery::parse(None).unwrap().limit);
+    }
 
     #[test]
     fn a_server_reads_what_was_asked_for() {
