@@ -11,7 +11,7 @@ use std::{
 use tokio::{
     sync::{Notify, watch},
     task::JoinSet,
-    time::{Instant, sleep, sleep_until, timeout},
+    time::{Instant, sleep, sleep_until, timeout, timeout_at},
 };
 
 use self::buffer::LogBuffer;
@@ -26,7 +26,7 @@ use crate::{
 
 /// How often the output of running commands is sent.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// How long the output of a command that has ended waits for that of others, to share a request.
+/// For this long after a request, the output of a command that has ended waits for that of others, to share the next request.
 const GATHER: Duration = Duration::from_millis(200);
 /// The pause after a server has dropped output. Sending on at once would only use up its CPU.
 const DROPPED_PAUSE: Duration = Duration::from_millis(100);
@@ -117,6 +117,7 @@ impl Drop for LogSource {
 async fn send(client: Client, logs: JobLogs, mut closing: watch::Receiver<bool>) {
     let (mut buffers, mut tick_at) = (Vec::<SharedBuffer>::new(), Instant::now() + INTERVAL);
     let (mut paused_until, mut is_refused) = (Instant::now(), false);
+    let mut gathers_until = Instant::now();
     loop {
         let (now, is_closing) = (Instant::now(), *closing.borrow_and_update());
         buffers.extend(mem::take(&mut *lock(&logs.0.new)));
@@ -143,11 +144,12 @@ async fn send(client: Client, logs: JobLogs, mut closing: watch::Receiver<bool>)
             tokio::select! {
                 biased;
                 Ok(()) = closing.changed() => {}
-                () = logs.0.ended.notified() => if !is_closing { drop(timeout(GATHER, closing.changed()).await) },
+                () = logs.0.ended.notified() => if !is_closing { drop(timeout_at(gathers_until, closing.changed()).await) },
                 () = sleep_until(retry_at.map_or(tick_at, |at| at.min(tick_at))) => {}
             }
             continue;
         }
+        gathers_until = now + GATHER;
         let request = WriteLogsRequest { items };
         // A request may take seconds, and the buffers of commands that end meanwhile must stay bounded.
         let mut response = std::pin::pin!(client.write_logs(&request));
