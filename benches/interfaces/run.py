@@ -41,7 +41,7 @@ from typing import NamedTuple
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "clients"))
 
-from cluster import ROOT, Cluster, built_typescript, wait_until
+from cluster import ROOT, Cluster, built_typescript
 from features import ALL, FEATURES, Feature, Trial, WorkNotDone, random_text
 
 HERE = Path(__file__).resolve().parent
@@ -105,18 +105,11 @@ def forks(feature: Feature, interface: str) -> bool:
     return feature.cli_forks and interface == "cli"
 
 
-def has_newest_log_version(cluster: Cluster) -> bool:
-    """A new cluster starts with the last release's log version, which delays workflows."""
-    version = cluster.call("GET", "/status")["log_version"]
-    return bool(version["in_force"] == version["known"])
-
-
 def measure(feature: Feature, size: int, rounds: int, drivers: dict[str, list[str]], variables: dict[str, str]) -> Row:
     text = random_text(feature.payload_bytes)
     samples: dict[str, list[float]] = {it: [] for it in drivers if it in feature.interfaces}
 
     with Cluster(program=variables["QUEUE_BIN"]) as cluster:
-        wait_until(lambda: has_newest_log_version(cluster), "the newest log version")
         environment = os.environ | variables | cluster.variables
         cluster.call("POST", "/work/add", {"work_id": "warm-up"})
         feature.prepare(cluster, size, text)

@@ -20,7 +20,7 @@ use std::{
 };
 
 use raft::{Peer, PeerId, Replica};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
     node::{
@@ -33,6 +33,9 @@ use crate::{
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a new cluster waits for all founders to support a later version, and the pause between two requests to them.
+const FOUNDERS_TIMEOUT: Duration = Duration::from_secs(2);
+const FOUNDERS_PAUSE: Duration = Duration::from_millis(20);
 /// While the cluster accepts no commands, a node's last response counts only for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// Stands for a node that declines the request: it is still opening, or knows only the first version.
@@ -124,6 +127,21 @@ impl UpgradeTracker {
         }
         let (_, voters) = self.peers.me_and_voters();
         self.builds.next(in_force, &self.peers.all(), &voters)
+    }
+
+    /// Learns the builds of a new cluster's founders, which may still be opening. Otherwise the cluster would begin with an old
+    /// version, and refuse the first calls that need the new one.
+    pub(crate) async fn ask_founders(&self) {
+        let asking = async {
+            while !self.builds.readiness().is_held {
+                self.report_readiness().await;
+                if self.next().is_some() {
+                    return;
+                }
+                sleep(FOUNDERS_PAUSE).await;
+            }
+        };
+        _ = timeout(FOUNDERS_TIMEOUT, asking).await;
     }
 
     /// Sends this node's readiness to the others, and records their responses.

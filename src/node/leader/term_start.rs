@@ -100,7 +100,12 @@ impl TermStart {
         };
         let is_new = last_stamp == Stamp::default();
         // The clock begins afterwards, because no worker can renew its lease meanwhile.
-        let switch = if is_new { None } else { self.wait_until_servable(term).await };
+        let switch = if is_new {
+            self.upgrade.ask_founders().await;
+            None
+        } else {
+            self.wait_until_servable(term).await
+        };
 
         // This waits only if the node has just started. Its own clock may be wrong.
         self.health.wait_for_present(Instant::now() + CLOCK_TIMEOUT).await;

@@ -23,6 +23,15 @@ use crate::{
 const HOUR_MS: u64 = 3_600_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_cluster_has_the_newest_version_before_its_first_job() {
+    let cluster = Cluster::of(3).await;
+    let leader = cluster.node(cluster.leader().await);
+    submit(leader, add("a")).await;
+    assert_eq!(leader.log_version().in_force, queue::VERSION);
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_cluster_serves_although_its_upgrade_is_held() {
     let cluster = Cluster::with(3, |options| options.hold_upgrade = Arc::new(true.into())).await;
     submit(cluster.node(0), add("a")).await;
