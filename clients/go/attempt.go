@@ -97,7 +97,7 @@ func newAttempt(p *pool, g *grant) *attempt {
 	a := &attempt{pool: p, client: p.client, job: g.JobInfo}
 	a.job.attempt, a.workflow, a.logger = a, &run{attempt: a, hasSaved: g.HasSaved}, sync.OnceValue(a.newLogger)
 	if p.config.Logs {
-		a.output = &output{attempt: a}
+		a.output = p.logs.newOutput(&a.job)
 	}
 	a.held, a.lose = context.WithCancelCause(p.calling)
 	ctx, cancel := context.WithCancelCause(context.WithValue(a.held, attemptKey{}, a))
@@ -164,7 +164,9 @@ func (a *attempt) run() {
 			a.report(result, err, unstarted)
 		}
 		a.cleanUp()
-		a.output.close()
+		if a.output != nil {
+			p.logs.end(a.output)
+		}
 		<-p.reports
 		p.attempts.Done()
 	}()

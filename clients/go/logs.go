@@ -1,20 +1,16 @@
 package quorate
 
 import (
+	"container/list"
 	"context"
 	"errors"
 	"log/slog"
-	"sync"
 	"time"
 	"unicode/utf8"
 )
 
-const (
-	// outputBytesMax bounds an attempt's unsent log. Beyond it, the oldest text is dropped.
-	outputBytesMax = 1 << 20
-	pieceBytesMax  = 128 << 10
-	outputInterval = 250 * time.Millisecond
-)
+// outputBytesMax bounds an attempt's unsent log. Beyond it, the oldest text is dropped.
+const outputBytesMax = 4 << 20
 
 func (a *attempt) newLogger() *slog.Logger {
 	if a.output == nil {
@@ -23,32 +19,44 @@ func (a *attempt) newLogger() *slog.Logger {
 	return slog.New(tee{a.log().Handler(), slog.NewTextHandler(a.output, nil)})
 }
 
-// An output sends an attempt's log in the background. Logging never blocks or fails the job.
+// An output is the part of an attempt's log that no server has stored yet. Writing never blocks or fails the job.
 type output struct {
-	attempt *attempt
+	sender *logSender
+	// The output may outlive its attempt by minutes, so it doesn't refer to the attempt and its payload.
+	jobID, jobType string
+	attemptNumber  int
+	token          int64
 
-	mu     sync.Mutex
+	// The sender's mutex guards the remaining fields.
 	unsent []byte
 	// offset counts the bytes before unsent.
-	offset   int
+	offset int
+	// isClosed means that further text is ignored, because the attempt has ended or the servers reject its log.
 	isClosed bool
-	// These are nil before the first write.
-	closing, done chan struct{}
+	endedAt  time.Time
+	// dueAt is the earliest time of the next piece, and backoff the last pause after a piece that wasn't stored.
+	dueAt   time.Time
+	backoff time.Duration
+	// These are the output's elements in the sender's lists, or nil.
+	inPending, inEnded *list.Element
+	// keptBytes is the output's part of the sender's endedBytes.
+	keptBytes int
 }
 
 func (o *output) Write(line []byte) (int, error) {
-	text := o.attempt.client.access.mask(string(line))
-	o.mu.Lock()
-	defer o.mu.Unlock()
+	text := o.sender.client.access.mask(string(line))
+
+	o.sender.mu.Lock()
+	defer o.sender.mu.Unlock()
 	if o.isClosed {
 		return len(line), nil
 	}
-	if o.done == nil {
-		o.closing, o.done = make(chan struct{}), make(chan struct{})
-		go o.send()
-	}
+
 	o.unsent = append(o.unsent, text...)
 	o.discardUntil(o.offset + len(o.unsent) - outputBytesMax)
+	if o.inPending == nil {
+		o.sender.schedule(o, outputInterval)
+	}
 	return len(line), nil
 }
 
@@ -59,67 +67,17 @@ func (o *output) discardUntil(offset int) {
 	}
 }
 
-// close waits a short time for the rest of the log.
-func (o *output) close() {
-	if o == nil {
-		return
+// nextPiece returns the oldest unsent text.
+func (o *output) nextPiece() logPiece {
+	size := min(len(o.unsent), pieceBytesMax)
+	for size < len(o.unsent) && !utf8.RuneStart(o.unsent[size]) {
+		size--
 	}
-	o.mu.Lock()
-	o.isClosed = true
-	o.mu.Unlock()
-	if o.done != nil {
-		close(o.closing)
-		<-o.done
-	}
-}
 
-func (o *output) send() {
-	defer close(o.done)
-	for isLast := false; !isLast; {
-		select {
-		case <-time.After(outputInterval):
-		case <-o.closing:
-			isLast = true
-		}
-		ctx, cancel := context.WithTimeout(o.attempt.pool.calling, exitTimeout)
-		err := o.flush(ctx, isLast)
-		cancel()
-		if err != nil && (isLast || !isTransient(err)) {
-			o.attempt.log().Warn("can't store the job's log", "error", err)
-			return
-		}
-	}
-}
-
-func (o *output) flush(ctx context.Context, isLast bool) error {
-	a := o.attempt
-	for {
-		o.mu.Lock()
-		size := min(len(o.unsent), pieceBytesMax)
-		for size < len(o.unsent) && !utf8.RuneStart(o.unsent[size]) {
-			size--
-		}
-		offset, text, isAll := o.offset, string(o.unsent[:size]), size == len(o.unsent)
-		o.mu.Unlock()
-		if size == 0 && !isLast {
-			return nil
-		}
-		item := fields{"work_id": a.job.ID, "token": a.job.Token, "offset": offset, "text": text, "last": isLast && isAll}
-		var response struct {
-			Items []struct{ Status, Reason, Error string }
-		}
-		if err := a.client.call(ctx, post("/work/logs", fields{"items": []fields{item}}), &response); err != nil {
-			return err
-		}
-		if len(response.Items) == 1 && response.Items[0].Status != "stored" {
-			return errors.New(response.Items[0].Reason + response.Items[0].Error)
-		}
-		o.mu.Lock()
-		o.discardUntil(offset + size)
-		o.mu.Unlock()
-		if isAll {
-			return nil
-		}
+	isAll := size == len(o.unsent)
+	return logPiece{
+		JobID: o.jobID, Token: o.token, Offset: o.offset, Text: string(o.unsent[:size]), IsLast: isAll && o.isClosed,
+		output: o, isAll: isAll,
 	}
 }
 

@@ -32,6 +32,7 @@ type pool struct {
 	handlers map[string]handler
 	queues   []string
 	leases   *leaseTable
+	logs     *logSender
 	// A job occupies an element of slots while its handler runs, and then one of reports until its outcome is stored.
 	slots, reports chan struct{}
 	completions    chan completion
@@ -46,6 +47,7 @@ func newPool(client *Client, config WorkerConfig, handlers map[string]handler, q
 	return &pool{
 		client: client, config: config, log: log, handlers: handlers, queues: queues,
 		leases:      newLeaseTable(client, config.Name),
+		logs:        newLogSender(client, log),
 		slots:       make(chan struct{}, config.Concurrency),
 		reports:     make(chan struct{}, config.Concurrency),
 		completions: make(chan completion, config.Concurrency),
@@ -59,7 +61,7 @@ func (p *pool) run(ctx, interrupt context.Context) error {
 	p.calling, stopCalls = context.WithCancelCause(context.WithoutCancel(ctx))
 	p.handling, stopHandlers = context.WithCancelCause(p.calling)
 	var background sync.WaitGroup
-	for _, loop := range []func(context.Context){p.leases.renew, p.leases.listen, p.sendCompletions, p.sendCompletions, p.announce} {
+	for _, loop := range []func(context.Context){p.leases.renew, p.leases.listen, p.sendCompletions, p.sendCompletions, p.logs.run, p.announce} {
 		background.Go(func() {
 			loop(p.calling)
 		})
@@ -76,6 +78,8 @@ func (p *pool) run(ctx, interrupt context.Context) error {
 	stopWatching()
 	endDrain()
 	stopHandlers(nil)
+
+	p.logs.flush()
 	if err == nil && p.client.servers.hasResponded() {
 		exiting, cancel := context.WithTimeout(p.calling, time.Second)
 		_ = p.client.call(exiting, post("/work/announce", fields{"node_id": p.config.Name, "stopped": true}), nil)
