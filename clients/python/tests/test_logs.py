@@ -1,5 +1,6 @@
 """The output of jobs."""
 
+import asyncio
 import logging
 import os
 import pickle
@@ -8,12 +9,14 @@ import subprocess
 import sys
 import threading
 from logging.handlers import MemoryHandler, QueueHandler, QueueListener
+from types import SimpleNamespace
 
 import pytest
 from servers import until
 from test_examples import running
 
 import quorate
+from quorate import _leases, _output_sender
 from quorate._output_buffer import OutputBuffer
 from quorate._token import without_tokens
 
@@ -143,3 +146,53 @@ def test_forwarded_records_are_redacted_and_late_lines_leave_no_gap(server, monk
     memory.flush()
     until(lambda: "buffered" in app.client.logs(job.id))
     assert app.client.logs(job.id) == "red\nqueued\nbuffered\n"
+
+
+def test_an_end_wakes_the_sender_and_later_ends_share_a_request(monkeypatch):
+    requests = queue.Queue()
+    is_gathering = threading.Event()
+    window_ends = threading.Semaphore(0)
+
+    def call(_path, body):
+        requests.put(sorted(item["work_id"] for item in body["items"] if item["last"]))
+        return 200, {"items": [{"status": "stored"} for _ in body["items"]]}
+
+    def gather(_seconds):
+        is_gathering.set()
+        window_ends.acquire(timeout=60)
+
+    monkeypatch.setattr(_output_sender, "HeartbeatConnection", lambda _: SimpleNamespace(call=call))
+    monkeypatch.setattr(_output_sender, "time", SimpleNamespace(sleep=gather))
+    monkeypatch.setattr(_output_sender, "_INTERVAL", 3600)
+    monkeypatch.setattr(_output_sender, "_POLL_INTERVAL", 3600)
+    sender = _output_sender.OutputSender(SimpleNamespace(token=SimpleNamespace(masked=str)), lambda _: True)
+    for token, job in enumerate("abc"):
+        sender.write(job, token, "line\n", 0)
+    until(lambda: sender._changed._waiters)
+
+    sender.end([0])
+    assert requests.get(timeout=20) == ["a"]
+
+    assert is_gathering.wait(20)
+    sender.end([1])
+    sender.end([2])
+    window_ends.release()
+    assert requests.get(timeout=20) == ["b", "c"]
+
+
+def test_only_the_first_end_of_jobs_with_output_is_passed_on_at_once(monkeypatch):
+    monkeypatch.setattr(_leases, "_DROP_BATCH_DELAY", 3600)
+    leases = _leases.Leases(None, "worker")
+    commands = []
+    leases._commands = object()
+    leases._write = commands.append
+    leases.hold([((job, token), None) for token, job in enumerate("abc")])
+    leases.output("a", 0, "line\n", lambda _: 0)
+
+    async def end_jobs():
+        for token in range(3):
+            leases.drop(token)
+
+    asyncio.run(end_jobs())
+    leases.flush_dropped()
+    assert [it["drop"] for it in commands if "drop" in it] == [[0], [1, 2]]

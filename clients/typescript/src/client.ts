@@ -153,6 +153,8 @@ export class Client {
   #heartbeater: HeartbeaterHandle | undefined;
   /** Whether the heartbeater may have unsent output. */
   #hasOutput = false;
+  /** Until this time, the ends of jobs are gathered even if their output waits for them. */
+  #gathersUntil = 0;
 
   constructor(options: ClientOptions = {}, ...extra: never[]) {
     checkSettings([options, ...extra], CLIENT_OPTIONS, "new Client");
@@ -607,10 +609,18 @@ export class Client {
   /** @internal Lets a job go that has ended. For `Claimed`. */
   drop({ token }: Claimed): void {
     if (!this.#held.delete(token) || this.#gone.push(token) > 1) return;
-    // A heartbeat that comes too late finds nothing, and nobody minds.
-    setTimeout(() => {
+    const sendGone = (): void => {
       this.#heartbeater?.send({ drop: this.#gone.splice(0) });
-    }, DROP_BATCH_DELAY);
+    };
+
+    if (this.#hasOutput && now() >= this.#gathersUntil) {
+      // The heartbeater sends a job's last output when it learns of the job's end.
+      this.#gathersUntil = now() + DROP_BATCH_DELAY;
+      sendGone();
+    } else {
+      // A heartbeat that comes too late finds nothing, and nobody minds.
+      setTimeout(sendGone, DROP_BATCH_DELAY);
+    }
   }
 
   /** @internal Tells the servers that a cancelled job has stopped. Never rejects. For `Claimed`. */

@@ -7,9 +7,11 @@ import { pause } from "./stopwatch.js";
 /** The limits of one request. */
 const REQUEST_BYTES_MAX = 256 << 10;
 const ITEMS_MAX = 1000;
-/** How often the output of running jobs is sent, and how often that of ended jobs, ms. */
+/** How often the output of running jobs is sent, and how often the sender checks for pieces to resend, ms. */
 const INTERVAL = 1000;
 const POLL_INTERVAL = 100;
+/** The pause after a series of requests, so that the jobs that end meanwhile share the next one, ms. */
+const GATHER_WINDOW = 100;
 /** The first and the longest pause after a piece wasn't stored, ms. */
 const BACKOFF_MIN = 250;
 const BACKOFF_MAX = 8000;
@@ -49,6 +51,10 @@ export class OutputSender {
   #isRunning = false;
   /** When the pause after a refused request ends. */
   #pausedUntil = 0;
+  /** When the gather window after the last request ends. */
+  #gathersUntil = 0;
+  /** Ends the sender's wait, unless it is gathering. */
+  #wake: (() => void) | undefined;
 
   constructor(settings: OutputSettings) {
     this.#settings = settings;
@@ -63,14 +69,17 @@ export class OutputSender {
     if (!this.#isRunning) void this.#run();
   }
 
-  /** Notes that an attempt has ended. */
+  /** Notes that an attempt has ended, and wakes the sender for its remaining output. */
   end(token: number): void {
-    this.#buffers.get(token)?.end();
+    const buffer = this.#buffers.get(token);
+    if (buffer === undefined) return;
+    buffer.end();
+    this.#wake?.();
   }
 
   /** Waits until the output of the attempts that have ended is stored or refused, for a few seconds at most. */
   async flush({ endsAll }: { endsAll: boolean }): Promise<void> {
-    if (endsAll) for (const buffer of this.#buffers.values()) buffer.end();
+    if (endsAll) for (const token of this.#buffers.keys()) this.end(token);
     const deadline = performance.now() + OUTPUT_FLUSH_TIMEOUT;
     const waits = (): boolean => Array.from(this.#buffers.values()).some(({ hasEnded, drops }) => hasEnded && drops <= 2);
     while (waits() && performance.now() < deadline && performance.now() >= this.#pausedUntil) await pause(10);
@@ -97,9 +106,25 @@ export class OutputSender {
         tickAt = performance.now() + INTERVAL;
       }
       const pieces = performance.now() < this.#pausedUntil ? [] : this.#pieces();
-      if (pieces.length === 0 || !(await this.#send(pieces))) await pause(POLL_INTERVAL);
+      if (pieces.length === 0 || !(await this.#send(pieces))) await this.#wait();
     }
     this.#isRunning = false;
+  }
+
+  /** Waits for the end of the gather window. Outside of it, waits for the end of an attempt or the next poll. */
+  #wait(): Promise<void> {
+    const gatherMs = this.#gathersUntil - performance.now();
+    if (gatherMs > 0) return pause(gatherMs);
+
+    return new Promise((resolve) => {
+      const wake = (): void => {
+        clearTimeout(timer);
+        this.#wake = undefined;
+        resolve();
+      };
+      const timer = setTimeout(wake, POLL_INTERVAL);
+      this.#wake = wake;
+    });
   }
 
   #tick(): void {
@@ -135,6 +160,7 @@ export class OutputSender {
       work_id: buffer.id, token, offset: chunks[0]?.start, text: chunks.map(({ text }) => text).join(""), last: buffer.isLast(chunks),
     }));
     const response = await this.#settings.post(JSON.stringify({ items }));
+    this.#gathersUntil = performance.now() + GATHER_WINDOW;
     // A prompt retry would be refused too.
     if (response !== undefined && response.status !== 200) this.#pausedUntil = performance.now() + BACKOFF_MAX;
     const { items: receipts } = JSON.parse(response?.body ?? "{}") as { items?: { status?: string; code?: string }[] };

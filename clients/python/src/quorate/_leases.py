@@ -72,6 +72,8 @@ class Leases:
         self._held: dict[int, tuple[LeaseFields, LeaseLostCallback]] = {}
         # Jobs that have ended, which the heartbeat process doesn't know yet.
         self._dropped: list[int] = []
+        # Until this time, the ends of jobs are gathered even if their output waits for them.
+        self._gathers_until = 0.0
         # What the heartbeat process has of this one's look-ups. DNS may be down when it starts.
         self._addresses: KnownAddresses = {}
         self._started_at, self._uses_thread = 0.0, False
@@ -137,7 +139,12 @@ class Leases:
             self._dropped.append(token)
             if len(self._dropped) > 1:
                 return  # They are gathered.
-            if has_loop():
+
+            if self.has_output and monotonic() >= self._gathers_until:
+                # The heartbeat process sends a job's last output when it learns of the job's end.
+                self._gathers_until = monotonic() + _DROP_BATCH_DELAY
+                self.flush_dropped()
+            elif has_loop():
                 asyncio.get_running_loop().call_later(_DROP_BATCH_DELAY, self.flush_dropped)
             else:
                 self.flush_dropped()

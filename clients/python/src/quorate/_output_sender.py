@@ -1,6 +1,7 @@
 """Sends the output of jobs from the heartbeat process, so that a busy or crashed worker loses none of it."""
 
 import threading
+import time
 from collections.abc import Callable, Iterable
 from typing import Any
 
@@ -10,8 +11,10 @@ from ._output_buffer import Chunk, OutputBuffer
 
 #: The limits of one request.
 _REQUEST_BYTES_MAX, _ITEMS_MAX = 256 << 10, 1000
-#: How often the output of running jobs is sent, and how often that of ended jobs, s.
+#: How often the output of running jobs is sent, and how often the sender checks for pieces to resend, s.
 _INTERVAL, _POLL_INTERVAL = 1.0, 0.1
+#: The pause after a series of requests, so that the jobs that end meanwhile share the next one, s.
+_GATHER_WINDOW = 0.1
 #: The first and the longest pause after a piece wasn't stored, s.
 _BACKOFF_MIN, _BACKOFF_MAX = 0.25, 8.0
 #: The output of an ended job is given up when the servers have dropped it this often in a row.
@@ -41,6 +44,8 @@ class OutputSender:
         self._has_thread = self._is_sending = False
         #: When the pause after a refused request ends.
         self._paused_until = 0.0
+        #: When the output of running jobs is next sent.
+        self._tick_at = 0.0
         self._changed = threading.Condition()
 
     def write(self, job: str, token: int, text: str, bytes_before: int) -> None:
@@ -58,10 +63,11 @@ class OutputSender:
                 threading.Thread(target=self._run, daemon=True).start()
 
     def end(self, tokens: Iterable[int]) -> None:
-        """Note that these attempts have ended."""
+        """Note that these attempts have ended, and wake the sender for their remaining output."""
         with self._changed:
             for token in self._buffers.keys() & tokens if self._buffers else ():
                 self._buffers[token].end()
+                self._changed.notify_all()
 
     def flush(self, *, ends_all: bool = False) -> None:
         """Wait until the output of the attempts that have ended is stored or refused, for a few seconds at most."""
@@ -75,25 +81,37 @@ class OutputSender:
             self._changed.wait_for(is_over, FLUSH_TIMEOUT)
 
     def _run(self) -> None:
-        connection, tick_at = HeartbeatConnection(self._access), monotonic() + _INTERVAL
+        connection = HeartbeatConnection(self._access)
+        self._tick_at = monotonic() + _INTERVAL
         while True:
-            with self._changed:
-                if monotonic() >= tick_at:
-                    self._tick()
-                    tick_at = monotonic() + _INTERVAL
-                pieces = self._pieces() if monotonic() >= self._paused_until else []
-                if not pieces:
-                    self._changed.wait(_POLL_INTERVAL if self._buffers else None)
-                    continue
-                self._is_sending = True
-                items = [_item(*piece) for piece in pieces]
-            response = connection.call("/work/logs", {"items": items})
-            with self._changed:
-                self._is_sending = False
-                is_stored = self._note(pieces, items, response)
-                self._changed.notify_all()
-                if not is_stored:
-                    self._changed.wait(_POLL_INTERVAL)
+            if self._send_due(connection, may_wait=True):
+                while self._send_due(connection, may_wait=False):
+                    pass
+            time.sleep(_GATHER_WINDOW)
+
+    def _send_due(self, connection: HeartbeatConnection, *, may_wait: bool) -> bool:
+        """Send one request. Returns whether there were pieces, and all are stored."""
+        with self._changed:
+            while not (pieces := self._due_pieces()):
+                if not may_wait:
+                    return False
+                self._changed.wait(_POLL_INTERVAL if self._buffers else None)
+            self._is_sending = True
+            items = [_item(*piece) for piece in pieces]
+
+        response = connection.call("/work/logs", {"items": items})
+
+        with self._changed:
+            self._is_sending = False
+            is_stored = self._note(pieces, items, response)
+            self._changed.notify_all()
+        return is_stored
+
+    def _due_pieces(self) -> list[_Piece]:
+        if monotonic() >= self._tick_at:
+            self._tick()
+            self._tick_at = monotonic() + _INTERVAL
+        return self._pieces() if monotonic() >= self._paused_until else []
 
     def _tick(self) -> None:
         now, kept_bytes = monotonic(), 0
