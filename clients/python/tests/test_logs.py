@@ -181,7 +181,7 @@ def test_an_end_wakes_the_sender_and_later_ends_share_a_request(monkeypatch):
 
 
 def test_only_the_first_end_of_jobs_with_output_is_passed_on_at_once(monkeypatch):
-    monkeypatch.setattr(_leases, "_DROP_BATCH_DELAY", 3600)
+    monkeypatch.setattr(_leases, "_OUTPUT_DROP_BATCH_DELAY", 3600)
     leases = _leases.Leases(None, "worker")
     commands = []
     leases._commands = object()

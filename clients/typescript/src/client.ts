@@ -48,6 +48,8 @@ const WAIT_SLICE_MAX = 15_000;
 const CANCELLED_RELEASE_TIMEOUT = 5000;
 /** How long ends of jobs are gathered before the heartbeater is notified, ms. */
 const DROP_BATCH_DELAY = 50;
+/** The same once jobs have output, whose last piece is sent only after that notification, ms. */
+const OUTPUT_DROP_BATCH_DELAY = 10;
 /** How many jobs `waitAll` asks for at a time. */
 const WAITING_MAX = 64;
 /** The most entries of one response. */
@@ -613,13 +615,13 @@ export class Client {
       this.#heartbeater?.send({ drop: this.#gone.splice(0) });
     };
 
+    const delay = this.#hasOutput ? OUTPUT_DROP_BATCH_DELAY : DROP_BATCH_DELAY;
     if (this.#hasOutput && now() >= this.#gathersUntil) {
-      // The heartbeater sends a job's last output when it learns of the job's end.
-      this.#gathersUntil = now() + DROP_BATCH_DELAY;
+      this.#gathersUntil = now() + delay;
       sendGone();
     } else {
       // A heartbeat that comes too late finds nothing, and nobody minds.
-      setTimeout(sendGone, DROP_BATCH_DELAY);
+      setTimeout(sendGone, delay);
     }
   }
 

@@ -11,7 +11,7 @@ const ITEMS_MAX = 1000;
 const INTERVAL = 1000;
 const POLL_INTERVAL = 100;
 /** The pause after a series of requests, so that the jobs that end meanwhile share the next one, ms. */
-const GATHER_WINDOW = 100;
+const GATHER_WINDOW = 10;
 /** The first and the longest pause after a piece wasn't stored, ms. */
 const BACKOFF_MIN = 250;
 const BACKOFF_MAX = 8000;
@@ -106,7 +106,8 @@ export class OutputSender {
         tickAt = performance.now() + INTERVAL;
       }
       const pieces = performance.now() < this.#pausedUntil ? [] : this.#pieces();
-      if (pieces.length === 0 || !(await this.#send(pieces))) await this.#wait();
+      if (pieces.length === 0) await this.#wait();
+      else if (!(await this.#send(pieces))) await pause(POLL_INTERVAL);
     }
     this.#isRunning = false;
   }

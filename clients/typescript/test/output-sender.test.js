@@ -35,7 +35,7 @@ test("an end wakes the sender, and later ends share a request", async (t) => {
   await runJob("c", 3);
   assert.deepEqual(requests, [["a"]]);
 
-  t.mock.timers.tick(100);
+  t.mock.timers.tick(10);
   await settle();
   assert.deepEqual(requests, [["a"], ["b", "c"]]);
 });

@@ -31,6 +31,8 @@ LeaseFields = tuple[Any, ...]
 
 #: How long an event loop gathers ended jobs before it names them, s. A heartbeat that comes too late does no harm.
 _DROP_BATCH_DELAY = 0.05
+#: The same once jobs have output, whose last piece is sent only after the drop, s.
+_OUTPUT_DROP_BATCH_DELAY = 0.01
 #: A heartbeat process that ends sooner never began, s.
 _START_TIMEOUT = 2.0
 #: The modules of the heartbeat process by their names there, with their files, in the order of their imports.
@@ -140,12 +142,12 @@ class Leases:
             if len(self._dropped) > 1:
                 return  # They are gathered.
 
+            delay = _OUTPUT_DROP_BATCH_DELAY if self.has_output else _DROP_BATCH_DELAY
             if self.has_output and monotonic() >= self._gathers_until:
-                # The heartbeat process sends a job's last output when it learns of the job's end.
-                self._gathers_until = monotonic() + _DROP_BATCH_DELAY
+                self._gathers_until = monotonic() + delay
                 self.flush_dropped()
             elif has_loop():
-                asyncio.get_running_loop().call_later(_DROP_BATCH_DELAY, self.flush_dropped)
+                asyncio.get_running_loop().call_later(delay, self.flush_dropped)
             else:
                 self.flush_dropped()
 

@@ -13,8 +13,8 @@ from ._output_buffer import Chunk, OutputBuffer
 _REQUEST_BYTES_MAX, _ITEMS_MAX = 256 << 10, 1000
 #: How often the output of running jobs is sent, and how often the sender checks for pieces to resend, s.
 _INTERVAL, _POLL_INTERVAL = 1.0, 0.1
-#: The pause after a series of requests, so that the jobs that end meanwhile share the next one, s.
-_GATHER_WINDOW = 0.1
+#: The pause after a request, so that the jobs that end meanwhile share the next one, s.
+_GATHER_WINDOW = 0.01
 #: The first and the longest pause after a piece wasn't stored, s.
 _BACKOFF_MIN, _BACKOFF_MAX = 0.25, 8.0
 #: The output of an ended job is given up when the servers have dropped it this often in a row.
@@ -84,28 +84,19 @@ class OutputSender:
         connection = HeartbeatConnection(self._access)
         self._tick_at = monotonic() + _INTERVAL
         while True:
-            if self._send_due(connection, may_wait=True):
-                while self._send_due(connection, may_wait=False):
-                    pass
-            time.sleep(_GATHER_WINDOW)
+            with self._changed:
+                while not (pieces := self._due_pieces()):
+                    self._changed.wait(_POLL_INTERVAL if self._buffers else None)
+                self._is_sending = True
+                items = [_item(*piece) for piece in pieces]
 
-    def _send_due(self, connection: HeartbeatConnection, *, may_wait: bool) -> bool:
-        """Send one request. Returns whether there were pieces, and all are stored."""
-        with self._changed:
-            while not (pieces := self._due_pieces()):
-                if not may_wait:
-                    return False
-                self._changed.wait(_POLL_INTERVAL if self._buffers else None)
-            self._is_sending = True
-            items = [_item(*piece) for piece in pieces]
+            response = connection.call("/work/logs", {"items": items})
 
-        response = connection.call("/work/logs", {"items": items})
-
-        with self._changed:
-            self._is_sending = False
-            is_stored = self._note(pieces, items, response)
-            self._changed.notify_all()
-        return is_stored
+            with self._changed:
+                self._is_sending = False
+                is_stored = self._note(pieces, items, response)
+                self._changed.notify_all()
+            time.sleep(_GATHER_WINDOW if is_stored else _POLL_INTERVAL)
 
     def _due_pieces(self) -> list[_Piece]:
         if monotonic() >= self._tick_at:
