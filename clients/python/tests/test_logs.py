@@ -10,13 +10,14 @@ import sys
 import threading
 from logging.handlers import MemoryHandler, QueueHandler, QueueListener
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 from servers import until
 from test_examples import running
 
 import quorate
-from quorate import _leases, _output_sender
+from quorate import _leases, _logs, _output_sender
 from quorate._output_buffer import OutputBuffer
 from quorate._token import without_tokens
 
@@ -196,3 +197,26 @@ def test_only_the_first_end_of_jobs_with_output_is_passed_on_at_once(monkeypatch
     asyncio.run(end_jobs())
     leases.flush_dropped()
     assert [it["drop"] for it in commands if "drop" in it] == [[0], [1, 2]]
+
+
+def test_the_terminal_formats_each_millisecond_once(monkeypatch):
+    formatter = _logs._TerminalFormatter()
+    times = [(1000.25, 250.0), (1000.25, 250.0), (1000.251, 251.0), (1001.251, 251.0), (1000.25, 250.0)]
+    fields = {"name": "quorate", "levelname": "INFO", "msg": "text"}
+    records = [logging.makeLogRecord(fields | {"created": created, "msecs": msecs}) for created, msecs in times]
+    monkeypatch.setattr(formatter, "formatTime", Mock(wraps=formatter.formatTime))
+
+    standard = logging.Formatter("%(asctime)s %(levelname)s %(message)s")
+    assert [formatter.format(it) for it in records] == [standard.format(it) for it in records]
+    assert formatter.formatTime.call_count == 4
+
+
+def test_a_workers_record_names_its_job_and_its_caller(caplog):
+    with caplog.at_level(logging.INFO, "quorate"):
+        _logs.log_started(SimpleNamespace(id="a", type="mail", attempt=2))
+        _logs.log.debug("hidden")
+
+    [record] = caplog.records
+    assert (record.levelname, record.getMessage()) == ("INFO", "job a (mail) started, attempt 2")
+    assert (record.job, record.job_id, record.job_type, record.job_attempt) == ("a", "a", "mail", 2)
+    assert (record.module, record.funcName) == ("_logs", "log_started")

@@ -19,8 +19,9 @@ class JobIdFilter(logging.Filter):
         """Add the fields, and let every record pass."""
         fields = vars(record)
         job = fields.pop("_quorate_job", None) or running_job()
-        for name in ("id", "type", "attempt"):
-            fields.setdefault(f"job_{name}", getattr(job, name, "-"))
+        fields.setdefault("job_id", getattr(job, "id", "-"))
+        fields.setdefault("job_type", getattr(job, "type", "-"))
+        fields.setdefault("job_attempt", getattr(job, "attempt", "-"))
         record.job = job.id if job else fields["job_id"]
         return True
 
@@ -30,7 +31,7 @@ class _GuardedLogger(logging.LoggerAdapter[logging.Logger]):
 
     def log(self, level: int, msg: object, *args: object, **kwargs: Any) -> None:
         try:
-            super().log(level, msg, *args, stacklevel=2, **kwargs)
+            self.logger.log(level, msg, *args, stacklevel=2, extra=self.extra, **kwargs)
         except Exception:
             with suppress(OSError, ValueError):
                 traceback.print_exc()
@@ -108,9 +109,21 @@ def log_failure(job: Any, what: str, error: BaseException) -> None:
 class _TerminalFormatter(logging.Formatter):
     """Puts the job's id before a task's own records. The worker's messages already name their job."""
 
+    #: The millisecond of the last record, and its text.
+    _last_time = (0, 0.0), ""
+
     def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802
         job = "" if record.name == "quorate" else f"[{getattr(record, 'job', '-')}] "
-        return f"{self.formatTime(record)} {record.levelname} {job}{record.message}"
+        return f"{self._time_of(record)} {record.levelname} {job}{record.message}"
+
+    def _time_of(self, record: logging.LogRecord) -> str:
+        """Return the text of a record's time. A busy worker logs many records per millisecond, which share it."""
+        millisecond = int(record.created), record.msecs
+        last_millisecond, text = self._last_time
+        if millisecond != last_millisecond:
+            text = self.formatTime(record)
+            self._last_time = millisecond, text
+        return text
 
 
 def log_to_terminal(level: int | str | None = None) -> None:
