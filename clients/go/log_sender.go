@@ -18,7 +18,7 @@ const (
 	outputInterval = 250 * time.Millisecond
 	// These are the first and the longest pause before a piece is resent.
 	resendBackoffMin, resendBackoffMax = 100 * time.Millisecond, 4 * time.Second
-	// An ended attempt's log is resent for droppedKeptFor if the servers drop it, and for unsentKeptFor if none responds.
+	// An ended attempt's log is resent until the servers have dropped it for droppedKeptFor, or for unsentKeptFor if none responds.
 	droppedKeptFor, unsentKeptFor = 30 * time.Second, 10 * time.Minute
 	// endedBytesMax bounds the logs of all ended attempts. Each counts with outputOverheadBytes beside its text.
 	endedBytesMax, outputOverheadBytes = 64 << 20, 1 << 10
@@ -224,11 +224,17 @@ func (s *logSender) applyReceipts(pieces []logPiece, receipts []logReceipt) (los
 
 	for i, receipt := range receipts {
 		o := pieces[i].output
+		if receipt.Status != "dropped" {
+			o.droppedSince = time.Time{}
+		} else if o.droppedSince.IsZero() {
+			o.droppedSince = time.Now()
+		}
+
 		switch {
 		case o.inPending == nil: // It was evicted during the request.
 		case receipt.Status == "stored":
 			s.advance(pieces[i])
-		case receipt.isFinal(o.endedAt):
+		case receipt.isFinal(o):
 			s.forget(o)
 			lost = append(lost, lostLog{o, cmp.Or(receipt.Reason, receipt.Error)})
 		default:
@@ -240,17 +246,17 @@ func (s *logSender) applyReceipts(pieces []logPiece, receipts []logReceipt) (los
 	return lost, mustResend
 }
 
-// isFinal reports whether a piece that wasn't stored must be given up. endedAt is zero while the attempt runs.
-func (r logReceipt) isFinal(endedAt time.Time) bool {
+// isFinal reports whether a piece that wasn't stored must be given up.
+func (r logReceipt) isFinal(o *output) bool {
 	switch {
 	case r.Code != "" && !r.Retryable:
 		return true
-	case endedAt.IsZero():
+	case o.endedAt.IsZero():
 		return false
 	case r.Status == "dropped":
-		return time.Since(endedAt) >= droppedKeptFor
+		return min(time.Since(o.endedAt), time.Since(o.droppedSince)) >= droppedKeptFor
 	default:
-		return time.Since(endedAt) >= unsentKeptFor
+		return time.Since(o.endedAt) >= unsentKeptFor
 	}
 }
 

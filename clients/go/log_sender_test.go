@@ -152,6 +152,19 @@ func TestEndedJobsResendTheirLogsUntilTheDeadline(t *testing.T) {
 	}
 }
 
+func TestLogsSurviveDropsAfterAnOutage(t *testing.T) {
+	withLogServer(t, noReceipt, func(server *logServer) {
+		server.sender.end(server.startJob("job", "kept\n"))
+		time.Sleep(time.Minute)
+		server.respondWith(droppedReceipt)
+		time.Sleep(20 * time.Second)
+
+		server.respondWith(storedReceipt)
+		time.Sleep(logRequestTimeout + resendBackoffMax)
+		server.expectLog("job", "kept\n", true)
+	})
+}
+
 func TestRejectedLogsAreNotResent(t *testing.T) {
 	withLogServer(t, logReceipt{Code: "stale_token", Error: "no such attempt"}, func(server *logServer) {
 		o := server.startJob("job", "first\n")

@@ -33,7 +33,8 @@ type output struct {
 	offset int
 	// isClosed means that further text is ignored, because the attempt has ended or the servers reject its log.
 	isClosed bool
-	endedAt  time.Time
+	// endedAt is zero while the attempt runs, and droppedSince unless the servers have dropped the latest pieces.
+	endedAt, droppedSince time.Time
 	// dueAt is the earliest time of the next piece, and backoff the last pause after a piece that wasn't stored.
 	dueAt   time.Time
 	backoff time.Duration
