@@ -27,7 +27,9 @@ use crate::{
 /// How often the output of running commands is sent.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// For this long after a request, the output of a command that has ended waits for that of others, to share the next request.
-const GATHER: Duration = Duration::from_millis(200);
+const GATHER: Duration = Duration::from_millis(10);
+/// The pause after a request without a response.
+const FAILED_PAUSE: Duration = Duration::from_millis(200);
 /// The pause after a server has dropped output. Sending on at once would only use up its CPU.
 const DROPPED_PAUSE: Duration = Duration::from_millis(100);
 /// The pause after the servers have refused a request.
@@ -183,7 +185,8 @@ async fn send(client: Client, logs: JobLogs, mut closing: watch::Receiver<bool>)
             }
             Err(error) => {
                 is_refused = !(error.may_be_answered_yet() || error.is_unauthorized());
-                paused_until = Instant::now() + if is_refused { REFUSED_PAUSE } else { GATHER };
+                paused_until =
+                    Instant::now() + if is_refused { REFUSED_PAUSE } else { FAILED_PAUSE };
             }
         }
     }
