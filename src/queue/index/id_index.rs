@@ -1,6 +1,6 @@
 //! Finds jobs and tombstones by job id.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -69,12 +69,20 @@ impl IdIndex {
 
     /// The locations that share their key with another.
     pub(crate) fn with_shared_keys(&self) -> impl Iterator<Item = JobOrTombstoneNumber> {
-        let mut keys: Vec<u64> = self.jobs.keys().chain(self.tombstones.keys()).collect();
-        keys.sort_unstable();
-
-        let runs = keys.chunk_by(|one, next| one == next);
-        let shared: Vec<u64> = runs.filter(|run| run.len() > 1).map(|run| run[0]).collect();
+        let mut previous = None;
+        let repeated = self.sorted_keys().filter(|key| previous.replace(*key) == Some(*key));
+        let shared: BTreeSet<u64> = repeated.collect();
         shared.into_iter().flat_map(|key| self.of_key(key))
+    }
+
+    /// The keys of all jobs and tombstones. It copies none, because a restore calls it when memory is shortest.
+    fn sorted_keys(&self) -> impl Iterator<Item = u64> {
+        let mut of_jobs = self.jobs.keys().peekable();
+        let mut of_tombstones = self.tombstones.keys().peekable();
+        std::iter::from_fn(move || match of_jobs.peek() {
+            Some(of_job) => of_tombstones.next_if(|key| key < of_job).or_else(|| of_jobs.next()),
+            None => of_tombstones.next(),
+        })
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -196,6 +204,18 @@ mod tests {
             assert_eq!(places.of(&twins[0]).collect::<Vec<_>>(), [at[1 - gone]]);
             assert_eq!((places.len(), places.with_shared_keys().count()), (1, 0));
         }
+    }
+
+    #[test]
+    fn a_job_and_a_tombstone_with_one_key_are_reported_among_others() {
+        let mut places = IdIndex::default();
+        let id = |number: u64| JobId::parse(&format!("j{number}")).unwrap();
+        for number in 0..200 {
+            places.insert_job(&id(number), JobNumber(number));
+            places.insert_tombstone(&id(number + 199), TombstoneNumber(number));
+        }
+        let shared: Vec<_> = places.with_shared_keys().collect();
+        assert_eq!(shared, [job_location(199), tombstone_location(0)]);
     }
 
     #[test]
