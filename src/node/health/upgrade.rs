@@ -33,7 +33,7 @@ use crate::{
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long a new cluster waits for all founders to support a later version, and the pause between two requests to them.
+/// How long a new cluster waits for its founders to report their builds, and the pause between two requests to them.
 const FOUNDERS_TIMEOUT: Duration = Duration::from_secs(2);
 const FOUNDERS_PAUSE: Duration = Duration::from_millis(20);
 /// While the cluster accepts no commands, a node's last response counts only for this long.
@@ -135,7 +135,7 @@ impl UpgradeTracker {
         let asking = async {
             while !self.builds.readiness().is_held {
                 self.report_readiness().await;
-                if self.next().is_some() {
+                if self.builds.knows_all(&self.peers.all()) {
                     return;
                 }
                 sleep(FOUNDERS_PAUSE).await;
@@ -175,6 +175,12 @@ impl PeerVersions {
 
     fn hear(&self, peer: PeerId, readiness: UpgradeReadiness) {
         self.lock().insert(peer, (Instant::now(), readiness));
+    }
+
+    /// Whether all these nodes have reported their builds.
+    fn knows_all(&self, others: &[Peer]) -> bool {
+        let said = self.lock();
+        others.iter().all(|peer| said.get(&peer.id).is_some_and(|(_, it)| *it != DECLINED))
     }
 
     /// The version to switch to from `in_force`, or the reason why the switch has to wait. `others` are the other voters and
@@ -246,6 +252,18 @@ mod tests {
         assert_eq!(next(&builds, served, 3).unwrap_err(), "n3, whose release is still unknown");
         builds.hear(3, UpgradeReadiness { newest: served, ..ready() });
         assert_eq!(next(&builds, served, 3).unwrap_err(), "n3, which runs an earlier release");
+    }
+
+    #[test]
+    fn a_founder_is_unknown_while_it_opens() {
+        let builds = PeerVersions::default();
+        let others = [2, 3].map(peer);
+        builds.hear(2, UpgradeReadiness { is_held: true, ..ready() });
+        assert!(!builds.knows_all(&others));
+        builds.hear(3, DECLINED);
+        assert!(!builds.knows_all(&others));
+        builds.hear(3, ready());
+        assert!(builds.knows_all(&others));
     }
 
     #[test]
