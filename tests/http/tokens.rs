@@ -218,6 +218,22 @@ async fn a_revoked_token_is_refused_by_every_server() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_open_connection_refuses_a_token_whose_name_has_a_new_secret() {
+    let site = start().await;
+    let mut stream = site.connect().await;
+    let mut status_with = async |token: &str| {
+        status_on(&mut stream, "GET /work/status", &format!("Authorization: {token}")).await
+    };
+    let old = create(&site, "app", &["read"]).await;
+    assert_eq!(status_with(&old).await, 200);
+
+    assert_eq!(site.send("DELETE", "/tokens/app", &[], b"").await.status, 200);
+    let new = create(&site, "app", &["read"]).await;
+    assert_eq!(status_with(&old).await, 401);
+    assert_eq!(status_with(&new).await, 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_token_is_refused_from_its_expiry_on() {
     let site = start().await;
     let body = json!({"name": "short", "scopes": ["read"], "expires_in_ms": "3s"});
