@@ -31,7 +31,8 @@ Examples:
 
 Latency counts from when a request was due, even if a slow response delayed it. The benchmark uses
 a new queue and removes it at the end, unless you name one with --queue. An access token needs the
-work scope for all queues, and the manage scope to remove the queue.";
+work scope for all queues, and the manage scope to remove the queue. Every server in --addr must be
+running at the start, because the benchmark reads the metrics of each.";
 
 /// How long an interrupted run waits for the responses to its last adds.
 const LAST_ADDS: Duration = Duration::from_secs(5);
