@@ -18,6 +18,7 @@ const STALE_SAVES: &str = "stale saves tried";
 const MESSAGES: &str = "messages";
 const WAKES: &str = "states read after a wait";
 const READS: &str = "reads of saved values";
+const NOT_WOKEN: &str = "its message didn't wake it";
 
 /// The calls about one job, which hasn't finished.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -96,6 +97,9 @@ struct JobModel<'a> {
     least_token: u64,
     /// Whether a wait has released the job.
     has_waited: bool,
+    /// Whether the job was read as scheduled since its last grant, although it had all awaited messages. If no receive was
+    /// acknowledged, that may be the backoff after an expired lease. Then only a read of its waits can tell.
+    is_scheduled_with_messages: bool,
     /// The values that the job may have.
     sent: BTreeSet<(Key<'a>, u64)>,
     /// The values that were acknowledged or read.
@@ -127,7 +131,10 @@ impl<'a> JobModel<'a> {
             return;
         }
         match call {
-            ResumeCall::Grant(token) => self.least_token = self.least_token.max(*token),
+            ResumeCall::Grant(token) => {
+                self.least_token = self.least_token.max(*token);
+                self.is_scheduled_with_messages = false;
+            }
             ResumeCall::Step(_, name, value) => _ = self.sent.insert((Key::Step(name), *value)),
             ResumeCall::Checkpoint(_, number, value) => {
                 _ = self.sent.insert((Key::Checkpoint(*number), *value));
@@ -164,14 +171,18 @@ impl<'a> JobModel<'a> {
                 Ok(())
             }
             ResumeCall::ReadSaved => self.on_read(response),
-            ResumeCall::ReadState
-                if response["state"] == "scheduled"
-                    && self.awaited.iter().all(|key| self.known.contains_key(key)) =>
-            {
-                Err("its message didn't wake it".to_owned())
-            }
-            ResumeCall::Grant(_) | ResumeCall::ReadState => Ok(()),
+            ResumeCall::ReadState => self.on_state(&response["state"]),
+            ResumeCall::Grant(_) => Ok(()),
         }
+    }
+
+    fn on_state(&mut self, state: &Value) -> Result<(), String> {
+        let has_messages = self.awaited.iter().all(|key| self.known.contains_key(key));
+        self.is_scheduled_with_messages = state == "scheduled" && has_messages;
+        if self.is_scheduled_with_messages && self.has_waited {
+            return Err(NOT_WOKEN.to_owned());
+        }
+        Ok(())
     }
 
     fn on_read(&mut self, saved: &'a Value) -> Result<(), String> {
@@ -193,6 +204,10 @@ impl<'a> JobModel<'a> {
         for (topic, wait) in entries("waits").filter(|(_, wait)| wait["status"] == "signalled") {
             present.insert(Key::Message(topic));
             self.observe_received(topic, &wait["value"])?;
+        }
+        let has_open_wait = entries("waits").any(|(_, wait)| wait["status"] == "waiting");
+        if self.is_scheduled_with_messages && has_open_wait {
+            return Err(NOT_WOKEN.to_owned());
         }
 
         for key in self.known.keys() {
