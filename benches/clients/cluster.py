@@ -1,13 +1,11 @@
-"""Three voters on this machine, and programs that use them. The scripts beside this file are made of these."""
+"""What the Python benchmarks share: builds, a cluster on fixed ports, and the client programs that use it."""
 
 import atexit
 import functools
-import http.client
 import json
 import os
 import queue
 import signal
-import ssl
 import subprocess
 import sys
 import tempfile
@@ -16,8 +14,12 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
-from types import TracebackType
-from typing import Any, NamedTuple, Self
+from typing import Any, NamedTuple
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "clients"))  # For `testing`.
+
+from testing.cluster import LocalCluster
+from testing.waiting import poll
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
@@ -84,110 +86,45 @@ def command(client: str) -> list[str]:
     return [built("--package", "client-worker", variable="RUST_WORKER_BIN")]
 
 
-def happens(condition: Callable[[], Any], seconds: float) -> Any:
-    """Return what the condition says once that is true, or what it says when the time is over."""
-    deadline = time.monotonic() + seconds
-    while not (said := condition()) and time.monotonic() < deadline:
-        time.sleep(0.01)
-    return said
-
-
 def wait_until(condition: Callable[[], Any], what: str, seconds: float = 60) -> Any:
     """Return what the condition says once that is true. Ends the program, which says so, when it never is."""
-    if not (said := happens(condition, seconds)):
+    if not (said := poll(condition, seconds)):
         raise SystemExit(f"not within {seconds:.0f} s: {what}")
     return said
 
 
-class Cluster:
-    """Three voters, or one, with an empty queue. They end with the `with` block, and their data goes."""
+class Cluster(LocalCluster):
+    """Three voters, or one, with an empty queue. Their data is deleted at the end of the `with` block.
 
-    def __init__(self, *, is_closed: bool = False, is_single: bool = False, domain: str = "", program: str = "") -> None:
-        """With a `domain`, voter 1 is `n1.DOMAIN`, and a voter with an empty directory joins again by itself."""
-        self._hosts = {voter: f"n{voter}.{domain}" if domain else "127.0.0.1" for voter in VOTERS}
-        self._numbers = VOTERS[:1] if is_single else VOTERS
-        self._program = program or built("--package", "quorate", variable="QUEUE_BIN")
+    The voters inherit the script's environment, so variables such as `QUEUE_MEMORY_MAX_BYTES` configure them.
+    """
+
+    def __init__(
+        self, *, is_closed: bool = False, is_single: bool = False, domain: str = "", program: str = "", base_port: int = PORT
+    ) -> None:
+        program = program or built("--package", "quorate", variable="QUEUE_BIN")
+        voters = VOTERS[:1] if is_single else VOTERS
+        ports = [(base_port + voter, base_port + 100 + voter) for voter in voters]
         self._home = tempfile.TemporaryDirectory(prefix="queue-bench-")
-        self._voters: dict[int, subprocess.Popen[bytes]] = {}
-        self.address = ",".join(f"http://{self._hosts[voter]}:{PORT + voter}" for voter in self._numbers)
-        self.folder = Path(self._home.name)
-        #: Of a closed cluster: the file with its CA, and a token for `admin`.
-        self.authority, self.token = self.folder / "ca.pem", ""
-        self._environment = dict(os.environ, QUEUE_ADDR=self.address)
-        self._is_closed, self._has_names = is_closed, bool(domain)
+        super().__init__(
+            program, Path(self._home.name), ports=ports, is_closed=is_closed, domain=domain, environment=os.environ
+        )
 
-    @property
-    def variables(self) -> dict[str, str]:
-        """The environment of a client."""
-        return {"QUEUE_ADDR": self.address} | ({"QUEUE_ACCESS_TOKEN": self.token} if self.token else {})
+    def prepare(self) -> None:
+        """Create a closed cluster's token for `admin`, and put the leader first in `address`."""
+        if self.key:
+            self.token = self.new_token("bench", "admin")
 
-    def operate(self, *words: str) -> str:
-        """Run `queue` as the operator, and return its output."""
-        return subprocess.check_output([self._program, *words], env=self._environment, text=True, timeout=60)
+        # Clients up to 0.5 use their first address, and a request costs more through a follower.
+        leader = wait_until(self.leader, "no leader")
+        addresses = self.address.split(",")
+        leader_address = addresses.pop(VOTERS.index(leader))
+        self.address = ",".join([leader_address, *addresses])
 
-    def __enter__(self) -> Self:
-        try:
-            if self._is_closed:
-                self.operate("keygen", "--cluster", str(self.folder / "key"))
-                self._environment["QUEUE_CLUSTER_KEY_FILE"] = str(self.folder / "key")
-            for voter in self._numbers:
-                self.start(voter)
-            if self._is_closed:
-                self.authority.write_text(self.operate("ca"))
-                self.token = self.operate("token", "create", "bench", "--scope", "admin").strip()
-            leader = wait_until(self.leader, "no leader")
-            # Clients up to 0.5 use their first address, and a request costs more through a follower.
-            addresses = self.address.split(",")
-            self.address = ",".join([addresses.pop(VOTERS.index(leader)), *addresses])
-        except BaseException:
-            self._end()
-            raise
-        return self
-
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
-        self._end()
-
-    def _end(self) -> None:
-        for voter in list(self._voters):
-            self.kill(voter)
+    def close(self) -> None:
+        """Kill all voters, and delete their data."""
+        super().close()
         self._home.cleanup()
-
-    def wrapper(self, voter: int) -> list[str]:
-        """Return the command that runs a voter's own command."""
-        return []
-
-    def start(self, voter: int) -> None:
-        """Start a voter, and wait until it is ready to serve."""
-        home = self.folder
-        peers = {peer: f"{self._hosts[peer]}:{PORT + 100 + peer}" for peer in VOTERS}
-        named = {"QUEUE_PEER_ADVERTISE": peers[voter], "QUEUE_HOST_NAMES": self._hosts[voter], "QUEUE_AUTO_JOIN": "true"}
-        environment = self._environment | (named if self._has_names else {})
-        with (home / f"n{voter}.log").open("ab") as log:
-            self._voters[voter] = subprocess.Popen(
-                [
-                    *self.wrapper(voter),
-                    *(self._program, "serve", "--node-id", f"n{voter}", "--data-dir", str(home / f"n{voter}")),
-                    *("--listen", f"127.0.0.1:{PORT + voter}", "--peer-listen", f"127.0.0.1:{PORT + 100 + voter}"),
-                    *("--bootstrap-expect", str(len(self._numbers))),
-                    *(("--join", ",".join(peers.values())) if len(self._numbers) > 1 else ()),
-                ],
-                env=environment,
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-            )
-        if len(self._voters) == len(self._numbers):
-            wait_until(lambda: self._get(voter, "/ready"), f"voter {voter} is not ready")
-
-    def kill(self, voter: int, number: int = signal.SIGKILL) -> None:
-        """End a voter, by default as a power cut would."""
-        killed = self._voters.pop(voter)
-        killed.send_signal(number)
-        killed.wait(60)
-
-    def signal(self, voter: int, number: int) -> None:
-        """Send a signal to a voter."""
-        self._voters[voter].send_signal(number)
 
     def kill_leaders(self, kills: int) -> None:
         """Kill the leader and start it again, this many times."""
@@ -200,25 +137,16 @@ class Cluster:
             time.sleep(1)
         print(file=sys.stderr)
 
-    def pids(self) -> list[int]:
-        """Return the process ids of the running voters."""
-        return [voter.pid for voter in self._voters.values()]
-
     def processor_seconds(self) -> float:
         """Return the processor time that the running voters have used."""
         fields = (Path(f"/proc/{pid}/stat").read_text().split() for pid in self.pids())
         return sum(int(it[13]) + int(it[14]) for it in fields) / os.sysconf("SC_CLK_TCK")
 
-    def leader(self) -> int | None:
-        """Return the voter that leads, if one does."""
-        leading = (voter for voter in list(self._voters) if (self._get(voter, "/status") or {}).get("role") == "leader")
-        return next(leading, None)
-
     def call(self, method: str, path: str, body: Any = None) -> dict[str, Any]:
         """Make a call of the HTTP API; any voter answers."""
 
         def ask() -> dict[str, Any] | None:
-            return next(filter(None, (self._get(voter, path, method, body) for voter in self._voters)), None)
+            return next(filter(None, (self.try_call(method, path, body, voter=voter) for voter in self.running)), None)
 
         answer: dict[str, Any] = wait_until(ask, path)
         return answer
@@ -230,22 +158,6 @@ class Cluster:
             page = self.call("GET", f"/work/list?queue={name}&limit=1000" + (f"&after={after}" if after else ""))
             yield from page["items"]
             after = page["next"]
-
-    def _get(self, voter: int, path: str, method: str = "GET", body: Any = None) -> dict[str, Any] | None:
-        connection = http.client.HTTPConnection("127.0.0.1", PORT + voter, timeout=10)
-        if self.token:
-            trust = ssl.create_default_context(cafile=self.authority)
-            connection = http.client.HTTPSConnection("127.0.0.1", PORT + voter, timeout=10, context=trust)
-        try:
-            headers = {"Authorization": f"Bearer {self.token}"} if self.token else {}
-            connection.request(method, path, None if body is None else json.dumps(body), headers)
-            answer = connection.getresponse()
-            said = answer.read()
-            return (json.loads(said) if said.startswith(b"{") else {"said": said}) if answer.status < 300 else None
-        except (OSError, http.client.HTTPException):
-            return None
-        finally:
-            connection.close()
 
 
 class Line(NamedTuple):

@@ -11,7 +11,9 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from rig import TIMEOUT, Message, Rig, address_of, expect, listener, serve
+from rig import TIMEOUT, Rig, expect
+from testing.network import address_of, listener, serve
+from testing.proxy import Message
 
 CASES: list[Callable[[Rig], None]] = []
 #: The last of the duties that every worker has, and the last before those about steps.
@@ -224,7 +226,7 @@ def _omitted_result(rig: Rig) -> None:
         if not (request.calls("complete") and b'"unwanted"' in request.body):
             return None
         body = {"error": "invalid result", "code": "invalid_argument", "retryable": False, "applied": "no", "details": {}}
-        return Message("HTTP/1.1 400 Bad Request", {"content-type": "application/json"}, json.dumps(body).encode())
+        return Message.with_json("HTTP/1.1 400 Bad Request", body)
 
     rig.proxy.on_request = on_request
     rig.add("large", "big", {"bytes": 300_000})

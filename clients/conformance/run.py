@@ -13,6 +13,8 @@ import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1]))  # For `testing`.
+
 from cases import BASIC, CASES, PARTS, PRODUCTION
 from rig import DutyError, Rig
 
@@ -38,7 +40,7 @@ def _check(binary: Path, duty: int, command: list[str], *, must_fail: bool) -> t
             status = rig.worker.poll() if hasattr(rig, "worker") else None
             problem = str(error) + (f"; the worker has exited with {status}" if status is not None else "")
     is_expected = bool(problem) == must_fail
-    shutil.rmtree(folder if is_expected else folder / "data", ignore_errors=True)
+    shutil.rmtree(folder if is_expected else rig.cluster.data_directory(), ignore_errors=True)
     verdict = ("caught" if is_expected else "MISSED") if must_fail else ("ok" if is_expected else "FAILED")
     details = [problem, "" if is_expected else f"logs: {folder}"]
     return is_expected, f"{duty:>2} {verdict:<6} {case.__doc__}" + "".join(f"\n          {it}" for it in details if it)

@@ -9,9 +9,10 @@ from time import monotonic
 
 from cases import Case
 from children import run_children
-from processes import HOST, Client, Process, Server, listener
+from processes import Client, Process, Server
 from programs import ATTEMPTS, for_shell
 from proxy import MAX_AGE_MS, Proxy
+from testing.network import address_of, listener, port_of
 
 #: A held completion can block other completions, and a held job that was lost twice blocks others that were.
 #: The worker is then interrupted after this long without a request, s.
@@ -41,7 +42,7 @@ async def run_batch(server: Server, client: Client, cases: list[Case]) -> None:
         case.path.touch()
         case.path.with_suffix(".nodes").write_text(for_shell(case.program))
     proxy, http, steps = Proxy(server, client, cases), listener(), listener()
-    env = {"QUEUE_ADDR": f"{HOST}:{http.getsockname()[1]}", "STEP_PORT": str(steps.getsockname()[1])}
+    env = {"QUEUE_ADDR": address_of(http), "STEP_PORT": str(port_of(steps))}
     env["CHILD_QUEUE"] = f"{folder.name}-children"
 
     def start() -> Process:

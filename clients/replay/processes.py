@@ -5,11 +5,8 @@ import atexit
 import functools
 import json
 import os
-import random
-import re
 import shutil
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
@@ -18,7 +15,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-HOST = "127.0.0.1"
+from testing.cluster import LocalCluster
+from testing.network import HOST
+from testing.proxy import Message
+
 CLIENTS = ["python", "asyncio", "typescript", "shell", "go", "rust"]
 _INTERPRETERS = Path(__file__).resolve().parent / "interpreters"
 
@@ -32,32 +32,6 @@ def _built_go() -> Path:
         ["go", "build", "-race", "-o", program, _INTERPRETERS / "worker.go"], cwd=_INTERPRETERS.parents[1] / "go", check=True
     )
     return program
-
-
-def listener() -> socket.socket:
-    """Listen on a free port below the ephemeral range."""
-    for port in random.sample(range(10_000, 20_000), 100):
-        with suppress(OSError):
-            return socket.create_server((HOST, port), backlog=1024)
-    raise OSError("no port is free")
-
-
-async def read_message(reader: asyncio.StreamReader) -> tuple[bytes, bytes]:
-    """Read the head and the body of an HTTP message. Both are empty if the connection has ended."""
-    try:
-        head = await reader.readuntil(b"\r\n\r\n")
-        length = re.search(rb"(?i)content-length: *(\d+)", head)
-        return head, await reader.readexactly(int(length[1]) if length else 0)
-    except asyncio.IncompleteReadError, ConnectionError:
-        return b"", b""
-
-
-def message(first_line: str, body: object) -> bytes:
-    """Return an HTTP message with a JSON body."""
-    text = "" if body is None else json.dumps(body)
-    return (
-        f"{first_line}\r\nhost: {HOST}\r\ncontent-type: application/json\r\ncontent-length: {len(text)}\r\n\r\n{text}".encode()
-    )
 
 
 class Process:
@@ -85,39 +59,17 @@ class Process:
         await asyncio.to_thread(self.child.wait, 120)
 
 
-class Server:
-    """A cluster of one."""
-
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
-        self._process: Process | None = None
-        with listener() as http, listener() as peer:
-            self.port, self._peer_port = http.getsockname()[1], peer.getsockname()[1]
-
-    async def start(self, binary: Path) -> None:
-        """Start the server, and wait until it uses its newest log version."""
-        addresses = ["--listen", f"{HOST}:{self.port}", "--peer-listen", f"{HOST}:{self._peer_port}"]
-        self._process = Process([binary, "serve", "--data-dir", "data", *addresses], self.folder / "server.log")
-        async with asyncio.timeout(60):
-            while True:
-                with suppress(OSError, KeyError):
-                    status = await self.call("GET /status")
-                    if status["leader_id"] and status["log_version"]["in_force"] == status["log_version"]["known"]:
-                        return
-                await asyncio.sleep(0.05)
-
-    async def stop(self) -> None:
-        """Stop the server, if it runs."""
-        if self._process:
-            self._process.child.terminate()
-            await self._process.ended()
+class Server(LocalCluster):
+    """A cluster of one, with calls that don't block the event loop."""
 
     async def call(self, route: str, **body: object) -> Any:
         """Return the body of a response. An error has a `code`."""
         reader, writer = await asyncio.open_connection(HOST, self.port)
         with closing(writer):
-            writer.write(message(f"{route} HTTP/1.1", body or None))
-            return json.loads((await asyncio.wait_for(read_message(reader), 60))[1])
+            writer.write(bytes(Message.with_json(f"{route} HTTP/1.1", body or None)))
+            response = await asyncio.wait_for(Message.receive(reader), 60)
+        assert response, f"the server has closed the connection at {route}"
+        return json.loads(response.body)
 
 
 @dataclass(frozen=True)

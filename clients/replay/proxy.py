@@ -8,8 +8,10 @@ from time import monotonic
 from typing import Any
 
 from cases import ERROR_RATE, Case
-from processes import HOST, Client, Server, message, read_message
+from processes import Client, Server
 from programs import SETS, TOPICS
+from testing.network import HOST
+from testing.proxy import Message
 
 #: The faults, and patterns of the requests at which they can occur.
 FAULTS = {
@@ -76,38 +78,43 @@ class Proxy:
         with closing(writer), suppress(ConnectionError, asyncio.CancelledError):
             responses, upstream = await asyncio.open_connection(HOST, self._server.port)
             with closing(upstream):
-                following = asyncio.create_task(read_message(reader))
-                while (request := await following)[0]:
-                    following = asyncio.create_task(read_message(reader))
-                    if b"/work/claim" in request[0]:
-                        claim = {"session": 1} | json.loads(request[1])  # See `end_leases`.
-                        self._worker, request = claim["node_id"], (message(request[0].decode().splitlines()[0], claim), b"")
-                        self.has_worker.set()
-                    elif b'"next":{' in request[1]:  # A report that also claims.
-                        report = json.loads(request[1])
-                        report["next"].setdefault("session", 1)
-                        head, _, body = message(request[0].decode().splitlines()[0], report).partition(b"\r\n\r\n")
-                        request = head + b"\r\n\r\n", body
-                    if calls := self._calls(*request):
-                        writer.write(await self._forward(request, calls, responses, upstream))
+                following = asyncio.create_task(Message.receive(reader))
+                while request := await following:
+                    following = asyncio.create_task(Message.receive(reader))
+                    request = self._with_session(request)
+                    if calls := self._calls(request):
+                        writer.write(bytes(await self._forward(request, calls, responses, upstream)))
                         continue
-                    # The server must notice when a worker abandons a long poll.
-                    upstream.write(b"".join(request))
-                    response = asyncio.create_task(read_message(responses))
-                    await asyncio.wait([response, following], return_when=asyncio.FIRST_COMPLETED)
-                    if response.cancel() or not response.result()[0]:
-                        return
-                    writer.write(b"".join(response.result()))
 
-    def _calls(self, head: bytes, body: bytes) -> list[tuple[Case, str, Any]]:
+                    # The server must notice when a worker abandons a long poll.
+                    upstream.write(bytes(request))
+                    receiving = asyncio.create_task(Message.receive(responses))
+                    await asyncio.wait([receiving, following], return_when=asyncio.FIRST_COMPLETED)
+                    if receiving.cancel() or not (response := receiving.result()):
+                        return
+                    writer.write(bytes(response))
+
+    def _with_session(self, request: Message) -> Message:
+        """Give a request that claims a session, which `end_leases` can replace."""
+        if "/work/claim" in request.first_line:
+            claim = {"session": 1} | json.loads(request.body)
+            self._worker = claim["node_id"]
+            self.has_worker.set()
+            return Message.with_json(request.first_line, claim)
+        if b'"next":{' in request.body:  # A report that also claims.
+            report = json.loads(request.body)
+            report["next"].setdefault("session", 1)
+            return Message.with_json(request.first_line, report)
+        return request
+
+    def _calls(self, request: Message) -> list[tuple[Case, str, Any]]:
         """Return the job, the kind and the fields of each call in a request."""
-        if found := re.match(r"GET /work/(saved|children)/([\w-]+)\S*token=(\d+)", head.decode()):
+        if found := re.match(r"GET /work/(saved|children)/([\w-]+)\S*token=(\d+)", request.first_line):
             return [(self._cases[found[2]], "read" if found[1] == "saved" else "rows", {"token": found[3]})]
-        if not (
-            found := re.match(r"POST /work/(proceed|save|wait|start|release|restart|fail|complete|children)", head.decode())
-        ):
+        found = re.match(r"POST /work/(proceed|save|wait|start|release|restart|fail|complete|children)", request.first_line)
+        if not found:
             return []
-        kind, fields = found[1], json.loads(body)
+        kind, fields = found[1], json.loads(request.body)
         if kind == "children":
             return [(self._cases[fields["work_id"]], "page", fields)]
         if kind == "proceed" and fields.get("save"):
@@ -120,42 +127,44 @@ class Proxy:
 
     async def _forward(
         self,
-        request: tuple[bytes, bytes],
+        request: Message,
         calls: list[tuple[Case, str, Any]],
         responses: asyncio.StreamReader,
         upstream: asyncio.StreamWriter,
-    ) -> bytes:
+    ) -> Message:
         faults = [await self._arrive(case, kind, fields["token"]) for case, kind, fields in calls]
-        (case, kind, fields), sent = calls[0], b"".join(request)
+        case, kind, fields = calls[0]
         if "shortage" in faults and (code := await self._rejection(case, kind, fields)):
             name = fields["save"]["step"] if kind == "proceed-save" else fields.get("step") or fields["name"]
             case.log(fields["token"], "rejected", name, "items" * bool(fields.get("items")))
             error = {"error": "no space", "code": code, "retryable": True, "applied": "no", "details": {}}
-            return message(f"HTTP/1.1 {_STATUSES[code]}", error)
+            return Message.with_json(f"HTTP/1.1 {_STATUSES[code]}", error)
         if "shortage" in faults and kind == "page":  # Only a prefix fits.
-            sent = message("POST /work/children HTTP/1.1", fields | {"items": fields.get("items", [])[:1]})
+            request = Message.with_json("POST /work/children HTTP/1.1", fields | {"items": fields.get("items", [])[:1]})
         if case.fault.startswith("shortage") and kind == "release" and 4000 < fields.get("delay_ms", 0) <= 10_000:
-            sent = message("POST /work/release HTTP/1.1", fields | {"delay_ms": _SHORTAGE_DELAY_MS})
+            request = Message.with_json("POST /work/release HTTP/1.1", fields | {"delay_ms": _SHORTAGE_DELAY_MS})
         if "age" in faults:
             fields["error"]["retry_in_ms"] = MAX_AGE_MS + 1000
-            sent = message("POST /work/save HTTP/1.1", fields)
+            request = Message.with_json("POST /work/save HTTP/1.1", fields)
         if self._is_unchecked and kind.startswith("proceed") and not fields.get("caught_up"):
-            sent = message("POST /work/proceed HTTP/1.1", fields | {"changed": ["*"]})
-        upstream.write(sent)
-        head, body = await read_message(responses)
-        if not head:
+            request = Message.with_json("POST /work/proceed HTTP/1.1", fields | {"changed": ["*"]})
+
+        upstream.write(bytes(request))
+        reply = await Message.receive(responses)
+        if not reply:
             raise ConnectionResetError
-        response = json.loads(body)
+
+        response = json.loads(reply.body)
         items = response.get("items") if kind != "rows" else None
         for call, item in zip(calls, items or [response] * len(calls), strict=True):
             await self._record(*call, item)
         if "shortage" in faults and kind == "read" and self._postpones(case, int(fields["token"])):
-            head, body = message("HTTP/1.1 200 OK", response | {"postpone_ms": _SHORTAGE_DELAY_MS}), b""
+            reply = Message.with_json("HTTP/1.1 200 OK", response | {"postpone_ms": _SHORTAGE_DELAY_MS})
         if "kill-after" in faults:
             await self._hold(*(call[0] for call in calls))
         if "drop" in faults:
             raise ConnectionResetError
-        return head + body
+        return reply
 
     async def _rejection(self, case: Case, kind: str, fields: Any) -> str | None:
         """Return the code with which a cluster that is short of space rejects a request, if it does."""

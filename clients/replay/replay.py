@@ -9,6 +9,7 @@ import asyncio
 import os
 import re
 import shutil
+import signal
 import sys
 import tempfile
 from collections import Counter
@@ -17,6 +18,8 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
 from random import Random
+
+sys.path.append(str(Path(__file__).resolve().parents[1]))  # For `testing`.
 
 import deploys
 from batches import run_batch, split
@@ -47,13 +50,14 @@ class _Test:
 
     @asynccontextmanager
     async def _server(self, client: Client) -> AsyncIterator[Server]:
-        server = Server(Path(tempfile.mkdtemp(dir=self._folder)))
+        server = Server(client.binary, Path(tempfile.mkdtemp(dir=self._folder)))
         try:
-            await server.start(client.binary)
+            server.launch()
+            await asyncio.to_thread(server.wait_for_newest_log_version)
             yield server
         finally:
-            await server.stop()
-            shutil.rmtree(server.folder / "data", ignore_errors=True)
+            await asyncio.to_thread(server.kill, signal_number=signal.SIGTERM)
+            shutil.rmtree(server.data_directory(), ignore_errors=True)
 
     async def _run(self, server: Server, client: Client, cases: list[Case]) -> list[Case]:
         async def run(batch: list[Case]) -> None:

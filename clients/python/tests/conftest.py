@@ -46,5 +46,5 @@ def pytest_runtest_makereport(item):
     report = yield
     for name, value in (item.funcargs or {}).items():
         if report.failed and isinstance(value, Server):
-            report.sections.append((f"Log of {name}", (value.folder / "log").read_text(errors="replace")[-4000:]))
+            report.sections.append((f"Log of {name}", value.log_file().read_text(errors="replace")[-4000:]))
     return report

@@ -8,8 +8,8 @@ import shutil
 import socket
 import ssl
 import subprocess
+import sys
 import threading
-import time
 from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -17,8 +17,13 @@ from pathlib import Path
 import pytest
 import trustme
 
-import quorate
 from pytest_quorate import free_ports
+
+sys.path.append(str(Path(__file__).resolve().parents[2]))  # For `testing`.
+
+from testing.cluster import LocalCluster
+from testing.network import listens
+from testing.waiting import until
 
 
 def program():
@@ -27,83 +32,41 @@ def program():
     return os.environ.get("QUEUE_BIN") or here / os.environ.get("CARGO_TARGET_DIR", "target") / "debug/queue"
 
 
-def until(what, within=20):
-    """Return the first thing that `what` returns."""
-    end = time.monotonic() + within
-    while not (found := what()):
-        assert time.monotonic() < end, "it has not come"
-        time.sleep(0.01)
-    return found
-
-
 def wait_until_stopping():
     """Wait until a worker in another process logs that it has handled its first signal. The test needs the fixture `capfd`."""
     # `readouterr` reads this file and then empties it, so it loses a line that comes in between.
     until(lambda: b"claiming no more jobs" in os.pread(2, os.fstat(2).st_size, 0))
 
 
-def listens(port):
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
+def three_servers(folder, *options, is_closed):
+    """Return a cluster of three voters, which starts with its `with` block."""
+    ports = [free_ports() for _ in range(3)]
+    return LocalCluster(program(), folder, *options, ports=ports, is_closed=is_closed)
 
 
-class Server:
+class Server(LocalCluster):
     """One voter, which can be killed and started again. It is closed unless a test asks for an open one.
 
     At the end of its `with` block, none of its tokens may have come unencrypted.
     """
 
-    def __init__(self, folder, *options, is_closed=True):
-        self.port, _ = free_ports()
-        self.address = f"http://127.0.0.1:{self.port}"
-        self.folder, self.options = folder, options
-        self.key = folder / "cluster.key" if is_closed else None
-        if self.key:
-            self.key.touch(0o600)
-            self.key.write_text(os.urandom(32).hex())
-        self.start()
+    start_timeout = 20
 
-    def __enter__(self):
-        try:
-            #: An access token for all that programs do.
-            self.token = self.new_token("tests", "work,manage")
-        except BaseException:
-            self.kill()
-            raise
-        return self
+    def __init__(self, folder, *options, is_closed=True):
+        super().__init__(program(), folder, *options, ports=[free_ports()], is_closed=is_closed)
+
+    def prepare(self):
+        #: An access token for all that programs do.
+        self.token = self.new_token("tests", "work,manage")
 
     def __exit__(self, kind, *_):
         try:
             assert kind or self.exposed() == []
         finally:
-            self.kill()
-
-    def start(self):
-        where = ["--listen", f"127.0.0.1:{self.port}", "--peer-listen", f"127.0.0.1:{self.port + 1}"]
-        with (self.folder / "log").open("ab") as log:
-            command = [program(), "serve", "--node-id", "a", "--data-dir", self.folder / "a", *where, *self.options]
-            self.process = subprocess.Popen(command, env=self._environment(), stdout=log, stderr=log)
-        end = time.monotonic() + 20
-        with quorate.Client(self.address, access_token="", timeout=0.01) as client:
-            while time.monotonic() < end and self.process.poll() is None:
-                with suppress(quorate.QuorateError):
-                    return client.call("GET", "/ready")
-                time.sleep(0.01)
-        self.kill()
-        raise RuntimeError((self.folder / "log").read_text())
-
-    def kill(self):
-        self.process.kill()
-        self.process.wait()
-
-    def operate(self, *words):
-        """Run `queue` as the operator, and return what it prints."""
-        ended = subprocess.run([program(), *words], env=self._environment(), capture_output=True, text=True, timeout=60)
-        assert ended.returncode == 0, ended.stderr
-        return ended.stdout
+            self.close()
 
     def new_token(self, name, scope="work"):
-        token = self.operate("token", "create", name, "--scope", scope).strip()
+        token = super().new_token(name, scope)
         assert token.startswith("q1_" if self.key else "q0_")
         return token
 
@@ -116,17 +79,6 @@ class Server:
     def exposed(self):
         """Return the names of the tokens that came unencrypted."""
         return [it["name"] for it in json.loads(self.operate("token", "list", "-o", "json"))["tokens"] if it.get("exposed")]
-
-    def authority(self):
-        """Return a file with the certificate of the cluster's CA."""
-        file = self.folder / "cluster.pem"
-        if not file.exists():
-            file.write_text(self.operate("ca"))
-        return file
-
-    def _environment(self):
-        others = {name: value for name, value in os.environ.items() if not name.startswith("QUEUE_")}
-        return others | {"QUEUE_ADDR": self.address} | ({"QUEUE_CLUSTER_KEY_FILE": str(self.key)} if self.key else {})
 
 
 class Authority:
@@ -219,7 +171,7 @@ def nginx(folder, server):
         http {{ access_log off; {temporary} keepalive_timeout 0;
             server {{
                 listen 127.0.0.1:{port} ssl; ssl_certificate {folder}/nginx.pem; ssl_certificate_key {folder}/nginx.pem;
-                proxy_ssl_verify on; proxy_ssl_name localhost; proxy_ssl_trusted_certificate {server.authority()};
+                proxy_ssl_verify on; proxy_ssl_name localhost; proxy_ssl_trusted_certificate {server.authority};
                 proxy_set_header Host $host; proxy_set_header X-Forwarded-For $remote_addr;
                 location = /ca {{ proxy_pass {behind}; }}
                 location /queue/ {{ proxy_pass {behind}/; }}

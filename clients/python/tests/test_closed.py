@@ -30,7 +30,7 @@ def closed(server):
 
 @pytest.fixture
 def authority(server):
-    return server.authority()
+    return server.authority
 
 
 # Situation: clients hold jobs for longer than their leases. Claim: their heartbeat processes reach the server in every way to

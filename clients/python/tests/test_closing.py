@@ -34,7 +34,7 @@ class ClosingHandler(ScriptedHandler):
 @pytest.fixture(params=["says so", "says nothing", "ends the body"])
 def proxy(request, server):
     with ScriptedServer(ClosingHandler) as proxy:
-        proxy.behind, proxy.trust = f"https://127.0.0.1:{server.port}", ssl.create_default_context(cafile=server.authority())
+        proxy.behind, proxy.trust = f"https://127.0.0.1:{server.port}", ssl.create_default_context(cafile=server.authority)
         proxy.way, proxy.passed = request.param, queue.Queue()
         yield proxy
 

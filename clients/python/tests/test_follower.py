@@ -1,18 +1,16 @@
 """The client at a follower of three servers, which forwards its calls to the leader."""
 
 import asyncio
-import subprocess
 import time
 from concurrent import futures
-from contextlib import ExitStack, closing, suppress
+from contextlib import closing, suppress
 from http.client import HTTPConnection
 
 import pytest
-from servers import listens, program, until
+from servers import three_servers, until
 from test_queue import running
 
 import quorate
-from pytest_quorate import free_ports
 
 #: Much shorter than the wait of a claim, in seconds.
 PROMPTLY = 10
@@ -28,22 +26,10 @@ def get(port, path):
 @pytest.fixture(scope="module")
 def ports(tmp_path_factory):
     """The ports of an open cluster, the leader's first. Its slow timers keep that leader on a busy machine."""
-    with ExitStack() as stack:
-        ports = []
-        for _ in range(3):
-            port, peer = free_ports()
-            ports.append(port)
-            flags = (
-                f"--node-id n{port} --listen 127.0.0.1:{port} --peer-listen 127.0.0.1:{peer} --join 127.0.0.1:{ports[0] + 1}"
-            )
-            flags += " --bootstrap-expect 3 --timing wide --lifeline false"
-            command = [program(), "serve", "--data-dir", tmp_path_factory.mktemp("voter"), *flags.split()]
-            stack.callback(stack.enter_context(subprocess.Popen(command, env={})).kill)
-            until(lambda: listens(ports[-1]))
-        until(lambda: all(get(port, "/ready") for port in ports), 60)
-        with quorate.Client(f"http://127.0.0.1:{ports[0]}", access_token="") as client:
-            leader = until(lambda: client.call("GET", "/status")["leader_id"])
-        yield sorted(ports, key=lambda port: f"n{port}" != leader)
+    options = ["--timing", "wide", "--lifeline", "false"]
+    with three_servers(tmp_path_factory.mktemp("cluster"), *options, is_closed=False) as cluster:
+        leader_port = cluster.ports[until(cluster.leader)]
+        yield sorted(cluster.ports.values(), key=lambda port: port != leader_port)
 
 
 def until_claims_wait(ports, count):

@@ -61,7 +61,7 @@ def test_a_generated_client_runs_a_job(server, tmp_path, monkeypatch):
     subprocess.run([sys.executable, "-m", "openapi_python_client", "generate", *options, "--config", config], check=True)
     monkeypatch.syspath_prepend(tmp_path)
     generated, models = importlib.import_module("generated"), importlib.import_module("generated.models")
-    trust = ssl.create_default_context(cafile=server.authority())
+    trust = ssl.create_default_context(cafile=server.authority)
     address = server.address.replace("http:", "https:")
     with generated.AuthenticatedClient(address, server.token, verify_ssl=trust, httpx_args={"trust_env": False}) as client:
 

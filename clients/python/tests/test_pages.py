@@ -113,7 +113,7 @@ def test_tasks(program, command, own_server):
     assert said == "hello -> a@example.org\n"
     # Another language adds a job.
     [_, line] = re.findall(r"^curl (?:.*\\\n)*.*$", (REPOSITORY / "docs/python-tasks.md").read_text(), re.MULTILINE)
-    line = line.replace("localhost:8770", f"localhost:{own_server.port}").replace("cluster.pem", str(own_server.authority()))
+    line = line.replace("localhost:8770", f"localhost:{own_server.port}").replace("cluster.pem", str(own_server.authority))
     added = json.loads(subprocess.run(["bash", "-c", line], capture_output=True, check=True).stdout)
     assert quorate.Client().wait(added["work_id"], 20).result == "hello -> a@example.org"
 

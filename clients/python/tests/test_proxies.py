@@ -111,7 +111,7 @@ def test_tasks_leave_a_server_that_hangs_together(server, monkeypatch):
 def test_a_claim_may_be_cancelled_during_its_handshake(server, monkeypatch):
     async def cancel():
         made = quorate._io._EventLoopConnection.connection_made
-        claim = asyncio.create_task(quorate.AsyncClient(server.address, ca_file=server.authority()).claim("none", wait=20))
+        claim = asyncio.create_task(quorate.AsyncClient(server.address, ca_file=server.authority).claim("none", wait=20))
 
         def cancel_once(*given):
             made(*given)

@@ -29,7 +29,7 @@ def settings(own_server, tmp_path, monkeypatch):
         "AWS_ENDPOINT_URL": endpoint,
         "AWS_ENDPOINT_URL_SQS": endpoint,
         "AWS_DEFAULT_REGION": "us-east-1",
-        "AWS_CA_BUNDLE": str(own_server.authority()),
+        "AWS_CA_BUNDLE": str(own_server.authority),
         "AWS_EC2_METADATA_DISABLED": "true",
         "AWS_CONFIG_FILE": os.devnull,
         "AWS_SHARED_CREDENTIALS_FILE": os.devnull,
@@ -68,7 +68,7 @@ def test_compiled_sdks(own_server, language):
     Path("lib").symlink_to(built / "lib")
     Path("Shop.java").write_text(PAGE.split("```java\n")[1].split("```")[0])
     # As during a key rotation, the cluster's certificate is the second one.
-    Path("queue-ca.pem").write_text(Authority().file(Path()).read_text() + own_server.authority().read_text())
+    Path("queue-ca.pem").write_text(Authority().file(Path()).read_text() + own_server.authority.read_text())
     java = PAGE.split("<!-- java -->\n```sh\n")[1].split("```")[0]
     assert run("bash", "-ec", java if language == "java" else built / "shop") == "hello\n"
     assert own_server.operate("list", "--queue", "orders", "--state", "completed")
