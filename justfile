@@ -19,9 +19,9 @@ fix:
 
 # Each pure crate alone: in a workspace build its dependencies' features are the union of everybody's.
 check-pure:
-    cargo check -p queue
-    cargo check -p raft
-    cargo check -p membership
+    cargo check -p quorate-state
+    cargo check -p quorate-raft
+    cargo check -p quorate-membership
     cargo check -p jepsen-like
 
 # Five real voters and everything that this machine can do to them, for as many seconds.
@@ -56,7 +56,7 @@ bench-stalls:
 # Breaks the rules of the queue on purpose and shows which breaks no test notices: hours for all, so a
 # shard of them (`just mutants 0/24`). Wants `cargo install cargo-mutants`.
 mutants shard:
-    tests/queue_model/mutants.sh "${TMPDIR:-/tmp}/queue-mutants" {{shard}}
+    crates/state/tests/queue_model/mutants.sh "${TMPDIR:-/tmp}/queue-mutants" {{shard}}
 
 # The instructions of one claim with up to a million jobs in its way. Needs no quiet machine.
 bench-claims:

@@ -1,17 +1,11 @@
-//! The fuzz targets of this crate. `fuzz/README.md` says how to run them.
+//! The fuzz target of this crate. `fuzz/README.md` says how to run it.
 
 use std::path::Path;
 
 use membership::Keyring;
+use quorate::http::FileTokens;
 
-use crate::{
-    config::{Audience, Config, ConfigFile, ProcessEnvironment, RawConfig, text_of},
-    http::FileTokens,
-};
-pub use crate::{
-    http::sqs::fuzzing::sqs,
-    node::fuzzing::{calls, entries, snapshots},
-};
+use crate::config::{Audience, Config, ConfigFile, ProcessEnvironment, RawConfig, text_of};
 
 /// Reads `bytes` as each file that an operator writes: the configuration (YAML and TOML), access tokens and keys. A server
 /// that gets its settings as flags must have the same settings.
@@ -51,11 +45,7 @@ mod tests {
     use super::{replay::replay, *};
 
     #[test]
-    fn the_corpora_find_nothing() {
-        replay("calls", calls);
-        replay("entries", entries);
+    fn the_corpus_finds_nothing() {
         replay("settings", settings);
-        replay("snapshots", snapshots);
-        replay("sqs", sqs);
     }
 }

@@ -12,7 +12,8 @@ fn ci_runs_the_tests_of_every_crate() {
     assert!(read("README.md").contains("<!-- tests -->\n```sh\ncargo test --workspace\n"));
     for manifest in files("").iter().filter(|file| file.ends_with("Cargo.toml")) {
         let folder = manifest.parent().unwrap().to_str().unwrap();
-        if folder.is_empty() || members.contains(&format!("\"{folder}\"")) {
+        let member = if folder.starts_with("crates/") { "crates/*" } else { folder };
+        if folder.is_empty() || members.contains(&format!("\"{member}\"")) {
             for setting in ["test = false", "autotests = false", "required-features"] {
                 let is_set = read(manifest).lines().any(|line| line.starts_with(setting));
                 assert!(!is_set, "with `{setting}`, README's command skips tests of {folder:?}");
@@ -33,7 +34,7 @@ fn ci_runs_the_tests_of_every_crate() {
 // Cargo finds `tests/NAME.rs` and `tests/NAME/main.rs`, and silently ignores other folders.
 #[test]
 fn every_folder_of_tests_is_a_target() {
-    let manifests = [read("Cargo.toml"), read("src/queue/Cargo.toml")].concat();
+    let workspace = read("Cargo.toml");
     for manifest in files("").iter().filter(|file| file.ends_with("Cargo.toml")) {
         let tests = manifest.with_file_name("tests");
         let found = if root().join(&tests).is_dir() { files(&tests) } else { Vec::new() };
@@ -41,7 +42,7 @@ fn every_folder_of_tests_is_a_target() {
             let entry: PathBuf = file.components().take(tests.components().count() + 1).collect();
             let is_target = entry == *file
                 || root().join(&entry).join("main.rs").exists()
-                || manifests.contains(entry.to_str().unwrap());
+                || workspace.contains(entry.to_str().unwrap());
             assert!(is_target, "nothing runs {}", file.display());
         }
     }

@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| quorate::fuzzing::settings(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| quorate_cli::fuzzing::settings(bytes));

@@ -718,7 +718,7 @@ fn a_closed_log_takes_nothing_and_loses_nothing() {
 }
 
 /// Measures writes per second for several batch sizes (entries of 200 bytes) and numbers of writes
-/// in flight. Run it with `cargo test -p raft --test log -- --ignored --nocapture`.
+/// in flight. Run it with `cargo test -p quorate-raft --test log -- --ignored --nocapture`.
 #[test]
 #[ignore = "benchmark"]
 fn batches_a_second() {

@@ -10,7 +10,7 @@ mod space;
 
 use std::{process::ExitCode, sync::Arc};
 
-use quorate::cli::SystemInterfaces;
+use quorate_cli::cli::SystemInterfaces;
 use raft::disk::{HangingDisk, PowerLossDisk, PowerLossMode};
 
 fn main() -> ExitCode {
@@ -23,7 +23,7 @@ fn main() -> ExitCode {
     if let Some(folder) = std::env::var_os("QUORATE_FAULTS") {
         settings::follow(folder.into(), Arc::clone(&settings), drive, Arc::clone(&disk));
     }
-    quorate::cli::main_over(SystemInterfaces {
+    quorate_cli::cli::main_over(SystemInterfaces {
         disk,
         clock: Arc::new(clock::SkewedClock::new(Arc::clone(&settings))),
         space: Arc::new(space::FakeDiskSpace(settings)),

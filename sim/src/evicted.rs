@@ -9,10 +9,10 @@ use std::{
     sync::{Mutex, MutexGuard},
 };
 
-use quorate::{
-    node::{Archive, ArchiveQuery, ArchiveStatus, ArchiveUnavailable, NoArchive, RemovedJob},
-    queue::{JobId, JobOrTombstone, JobView, State},
+use quorate::node::{
+    Archive, ArchiveQuery, ArchiveStatus, ArchiveUnavailable, NoArchive, RemovedJob,
 };
+use state::{JobId, JobOrTombstone, JobView, State};
 
 use crate::workload::is_checked;
 

@@ -14,17 +14,15 @@ use std::{
 
 use jepsen_like::final_read::{Attempt, FinalEndRecord, FinalJobRecord};
 use membership::{Keyring, TimingProfile};
-use quorate::{
-    node::{
-        Consistency, Environment, GossipOptions, Handle, Limits, MemberEnvironment, Node,
-        NodeOptions, OpenError, Problem, ProblemCode, RaftRuntimeChoice, TlsNet,
-    },
-    queue::{self, AttemptEnd, Filter, State},
+use quorate::node::{
+    Consistency, Environment, GossipOptions, Handle, Limits, MemberEnvironment, Node, NodeOptions,
+    OpenError, Problem, ProblemCode, RaftRuntimeChoice, TlsNet,
 };
 use raft::{
     BootstrapMode, Net,
     disk::{Disk as _, MemoryDisk},
 };
+use state::{self, AttemptEnd, Filter, State};
 use tls::{ClusterKey, ServerIdentity};
 use tokio::{
     sync::{mpsc, watch},
@@ -311,7 +309,7 @@ impl HostContext {
     }
 }
 
-fn all_jobs(state: &State) -> Vec<queue::JobView> {
+fn all_jobs(state: &State) -> Vec<state::JobView> {
     let mut jobs = Vec::new();
     let mut after = None;
     loop {

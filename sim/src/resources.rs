@@ -10,12 +10,10 @@ use std::{
     time::Duration,
 };
 
-use quorate::{
-    node::{Consistency, DiskMeter, Handle, MemoryMeter, MemorySample},
-    queue::State,
-};
+use quorate::node::{Consistency, DiskMeter, Handle, MemoryMeter, MemorySample};
 use raft::disk::MemoryDisk;
 use rand::{RngExt, rngs::StdRng};
+use state::State;
 use tokio::time;
 
 /// The setting `disk_reserve_bytes` of every host.

@@ -239,7 +239,7 @@ impl Run<'_> {
 
     fn end_upgrade_hold(&self) -> Result<(), String> {
         let version = self.cluster.log_version();
-        if version > quorate::queue::Version::OLDEST_SERVED.0 {
+        if version > state::Version::OLDEST_SERVED.0 {
             return Err(format!("the log has version {version}, although the upgrade is held"));
         }
         self.cluster.release_upgrade();
@@ -374,7 +374,7 @@ impl Run<'_> {
             ("snapshot index", self.oracle.snapshot_index),
         ];
         coverage.extend([
-            (NEWEST_VERSION, u64::from(self.cluster.log_version() == quorate::queue::VERSION)),
+            (NEWEST_VERSION, u64::from(self.cluster.log_version() == state::VERSION)),
             ("slow disks", counts.slow_disks),
             (REFUSED_WRITES, self.cluster.refused_writes()),
             ("flipped bits", counts.flips),

@@ -1,11 +1,11 @@
 //! A job in the words of the history.
 
 use jepsen_like::final_read::{Attempt, AttemptOutcome, JobView};
-use quorate::queue::{self, AttemptEnd};
 use serde_json::Value;
+use state::{self, AttemptEnd};
 
 /// As `GET /work/get` prints it.
-pub fn job_view(job: &queue::JobView) -> JobView {
+pub fn job_view(job: &state::JobView) -> JobView {
     let json = |bytes: &[u8]| {
         serde_json::from_slice(bytes)
             .unwrap_or_else(|_| Value::from("not the JSON that was put in"))
@@ -19,7 +19,7 @@ pub fn job_view(job: &queue::JobView) -> JobView {
     }
 }
 
-fn attempt(attempt: &queue::AttemptView) -> Attempt {
+fn attempt(attempt: &state::AttemptView) -> Attempt {
     Attempt {
         attempt: attempt.attempt,
         token: attempt.token.0,

@@ -16,19 +16,19 @@ use quorate::{
     node::{
         Consistency, Handle, MemberEnvironment, NotAppliedReason, Unavailable, ValueAtRevision,
     },
-    queue::{
-        Action, CallEffect, Cancel, ClaimedJob, Command, CommandReply, HeartbeatItemStatus, JobId,
-        JobOrTombstone, LeaseRef, NewJob, Operation, Outcome, QueueName, Rejection, RequestId,
-        State, Token, WorkerId,
-    },
-    wire::{
-        AddRequest, ClaimKind, ClaimRequest, CompleteRequest, FailRequest, HeartbeatRequest,
-        ReleaseRequest,
-    },
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use serde_json::{Value, json};
+use state::{
+    Action, CallEffect, Cancel, ClaimedJob, Command, CommandReply, HeartbeatItemStatus, JobId,
+    JobOrTombstone, LeaseRef, NewJob, Operation, Outcome, QueueName, Rejection, RequestId, State,
+    Token, WorkerId,
+};
 use tokio::{sync::watch, time};
+use wire::{
+    AddRequest, ClaimKind, ClaimRequest, CompleteRequest, FailRequest, HeartbeatRequest,
+    ReleaseRequest,
+};
 
 use crate::{
     clock::true_wall_ms,

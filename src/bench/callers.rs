@@ -10,6 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use hyper::{Method, StatusCode};
+use quorate_client::Dialer;
 use serde::{Deserialize, de::IgnoredAny};
 use serde_json::value::RawValue;
 use tokio::{
@@ -17,6 +18,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 use tokio_util::sync::CancellationToken;
+use wire::ApiError;
 
 use super::{
     connection::Connection,
@@ -25,7 +27,6 @@ use super::{
     run::BenchError,
     throttle::Throttle,
 };
-use crate::{client::Dialer, wire::ApiError};
 
 /// How long a caller pauses after a request that was refused or timed out, unless the response names a time.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -339,8 +340,12 @@ pub(super) fn refusal(status: StatusCode, body: &[u8]) -> (String, Duration) {
 
 #[cfg(test)]
 mod tests {
+    use quorate_client::Trust;
+    use state::QueueName;
+    use wire::Code;
+
     use super::*;
-    use crate::{bench::WorkloadKind, client::Trust, queue::QueueName, wire::Code};
+    use crate::bench::WorkloadKind;
 
     #[tokio::test(start_paused = true)]
     async fn a_refused_request_is_repeated_while_other_callers_add_jobs() {

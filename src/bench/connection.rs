@@ -9,9 +9,9 @@ use hyper::{
     client::conn::http1::{SendRequest, handshake},
     header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue},
 };
+use quorate_client::Dialer;
 use tokio::{task::spawn_local, time::timeout};
-
-use crate::{client::Dialer, wire::AccessToken};
+use wire::AccessToken;
 
 /// The longest time for a response. It must be longer than a claim waits at its server.
 pub(super) const LIMIT: Duration = Duration::from_secs(30);

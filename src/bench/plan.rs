@@ -3,13 +3,11 @@
 use std::time::Duration;
 
 use hyper::Uri;
+use quorate_client::{Dialer, Options, Trust};
+use state::QueueName;
+use wire::AccessToken;
 
 use super::connection::LIMIT;
-use crate::{
-    client::{Dialer, Options, Trust},
-    queue::QueueName,
-    wire::AccessToken,
-};
 
 /// The work of the callers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,9 +1,9 @@
 //! Reads the servers' own metrics: the resources that they used, their open claims, and which server leads.
 
 use hyper::{Method, Uri};
+use quorate_client::Dialer;
 
 use super::{Plan, callers::refusal, connection::Connection, run::BenchError};
-use crate::client::Dialer;
 
 /// The resources that the plan's servers together have used so far, or between two readings.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]

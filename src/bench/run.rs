@@ -3,12 +3,15 @@
 use std::{collections::BTreeMap, rc::Rc, time::Duration};
 
 use hyper::{Method, StatusCode, Uri};
+use quorate_client::{Client, Coalescing};
+use state::QueueName;
 use tokio::{
     task::{JoinSet, LocalSet},
     time::{Instant, MissedTickBehavior, interval, sleep, timeout},
 };
 use tokio_util::sync::CancellationToken;
 use ulid::Ulid;
+use wire::{ApiError, Code};
 
 use super::{
     ClusterResourceUsage, Latencies, Plan, WorkloadKind,
@@ -16,11 +19,6 @@ use super::{
     connection::Connection,
     resource_usage::{leader_index, open_claims},
     tasks,
-};
-use crate::{
-    client::{Client, Coalescing},
-    queue::QueueName,
-    wire::{ApiError, Code},
 };
 
 /// How long the removal of a run's queue may take.

@@ -2,15 +2,13 @@
 
 use std::rc::Rc;
 
+use quorate_client::{ClientError, Coalescing};
 use serde_json::value::RawValue;
+use state::WorkerId;
 use tokio::time::Instant;
+use wire::{AddRequest, ClaimRequest, CompleteRequest, Work};
 
 use super::callers::{RETRY_PAUSE, RunState, WAIT_MS};
-use crate::{
-    client::{ClientError, Coalescing},
-    queue::WorkerId,
-    wire::{AddRequest, ClaimRequest, CompleteRequest, Work},
-};
 
 /// Adds jobs for as long as the plan says.
 pub(super) async fn produce(run_state: Rc<RunState>, client: Coalescing, number: usize) {

@@ -38,7 +38,7 @@ To begin:
 /// match.
 fn version() -> &'static str {
     static TEXT: LazyLock<String> =
-        LazyLock::new(|| format!("{} (log version {})", env!("CARGO_PKG_VERSION"), queue::VERSION));
+        LazyLock::new(|| format!("{} (log version {})", env!("CARGO_PKG_VERSION"), state::VERSION));
     &TEXT
 }
 

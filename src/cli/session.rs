@@ -7,7 +7,11 @@ use std::{
     time::Duration,
 };
 
+use quorate_client::{
+    Answer, Client, ClientError, Dialer, Options, Trust, nonblocking_source, resolve_names,
+};
 use tokio::{task::JoinSet, time::timeout};
+use wire::AccessToken;
 
 use crate::{
     cli::{
@@ -18,11 +22,7 @@ use crate::{
         },
         output::report::{CommandOutput, OutputStyle, cannot_print, print_stderr},
     },
-    client::{
-        Answer, Client, ClientError, Dialer, Options, Trust, nonblocking_source, resolve_names,
-    },
     config::{ClientConfig, Color, ConfigFile, Format, ProcessEnvironment},
-    wire::AccessToken,
     worker::Secrets,
 };
 

@@ -3,11 +3,12 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::ValueEnum;
+use quorate_client::address;
+use wire::AccessToken;
 
 use super::{
     ConfigError, ConfigErrors, Origin, ProcessEnvironment, RawConfig, parse, settings::setting,
 };
-use crate::{client::address, wire::AccessToken};
 
 /// An output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -10,6 +10,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use quorate_client::address;
+
 use super::{
     ConfigError, ConfigErrors, Origin,
     document::{self, Node, Table},
@@ -18,7 +20,6 @@ use super::{
     spelling::nearest,
     text::text_of,
 };
-use crate::client::address;
 
 /// The size limit. It stops the reading if the path is wrong, such as a device or a log.
 const FILE_BYTES_MAX: u64 = 1 << 20;

@@ -1,7 +1,8 @@
 //! Recognizes tokens and keys that were given in the wrong place, so that no message shows them.
 
+use wire::AccessToken;
+
 use super::ProcessEnvironment;
-use crate::wire::AccessToken;
 
 /// The hexadecimal digits of a key.
 const KEY_DIGITS: usize = 64;

@@ -6,6 +6,7 @@ use std::{
 };
 
 use clap::ValueEnum;
+use quorate_client::address;
 use tracing_subscriber::EnvFilter;
 
 use super::{
@@ -16,7 +17,6 @@ use super::{
     parse,
     settings::{DefaultValue, setting, settings},
 };
-use crate::client::address;
 
 const DEFAULT_LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8770);
 

@@ -6,12 +6,12 @@
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf};
 
 use clap::{ValueEnum, builder::PossibleValue};
+use quorate_client::address;
 
 use super::{
     Color, Format, GossipProfile, LogFormat, Sourced, TimingPreset, parse,
     server::{DerivedConfig, dial_list, host_names, listen_address, log_filter},
 };
-use crate::client::address;
 
 /// The programs that read a setting. One file may have settings for both; each ignores those of the other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

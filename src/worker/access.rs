@@ -2,12 +2,9 @@
 
 use std::time::Duration;
 
+use quorate_client::ClientError;
 use tokio::time::Instant;
-
-use crate::{
-    client::ClientError,
-    wire::{AccessToken, Code},
-};
+use wire::{AccessToken, Code};
 
 /// How long a worker that servers accepted before keeps asking after a refusal. Somebody may be distributing new access
 /// tokens.
@@ -59,8 +56,9 @@ pub fn is_transient(error: &ClientError) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use wire::ApiError;
+
     use super::*;
-    use crate::wire::ApiError;
 
     #[test]
     fn only_an_unbroken_series_of_refusals_counts() {

@@ -7,10 +7,13 @@ use std::{
     time::Duration,
 };
 
+use quorate_client::{Client, ClientError, Lease, Lost, known_hosts_variable};
+use state::{AttemptEnd, StepName};
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout},
 };
+use wire::{ClaimRequest, Code, GrantedWork, SavedQuery, StartRequest, Work};
 
 use super::{
     attempt_dir::{AttemptDir, Marker},
@@ -27,11 +30,6 @@ use super::{
     script::{History, LocalState, ScriptEnd, ScriptJob, WorkflowRun},
     settlement::{Diagnostics, Settlement, last_moment},
     stdio::{OUTPUT_TIMEOUT, StdioTasks},
-};
-use crate::{
-    client::{Client, ClientError, Lease, Lost, known_hosts_variable},
-    queue::{AttemptEnd, StepName},
-    wire::{ClaimRequest, Code, GrantedWork, SavedQuery, StartRequest, Work},
 };
 
 /// How long a command may take to end after its lease is lost. It is short, because another worker may already run the

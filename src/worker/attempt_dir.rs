@@ -13,10 +13,9 @@ use std::{
 };
 
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
+use state::Token;
 use tokio::signal::unix::{SignalKind, signal};
 use ulid::Ulid;
-
-use crate::queue::Token;
 
 /// A fact about an attempt, stored as an empty file.
 #[derive(Debug, Clone, Copy)]

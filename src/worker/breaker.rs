@@ -8,15 +8,13 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use state::{JobId, QueueName, ShareName};
 use tokio::time::Instant;
+use wire::GrantedWork;
 
 use super::{
     reply::PostOutcome,
     settlement::{FailureDelays, Settlement},
-};
-use crate::{
-    queue::{JobId, QueueName, ShareName},
-    wire::GrantedWork,
 };
 
 /// A circuit opens after this many rejections in a row. A lost job, which had a single attempt and may have run, counts for more.

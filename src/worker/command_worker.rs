@@ -8,11 +8,16 @@ use std::{
     time::Duration,
 };
 
+use quorate_client::{
+    Answer, Client, ClientError, HeartbeatStatus, Leases, Lost, fresh_request_id,
+};
+use state::{QueueName, WorkType, WorkerId};
 use tokio::{
     sync::{mpsc, watch},
     task::{JoinHandle, JoinSet},
     time::{Instant, sleep_until, timeout},
 };
+use wire::{Capacity, ClaimBatchResponse, ClaimRequest, Code, GrantedWork, ReleaseRequest, Work};
 
 use super::{
     access::{self, AccessRefusalPeriod, is_transient},
@@ -26,11 +31,6 @@ use super::{
     output::SharedStdoutStderr,
     post::Endpoint,
     secrets::Secrets,
-};
-use crate::{
-    client::{Answer, Client, ClientError, HeartbeatStatus, Leases, Lost, fresh_request_id},
-    queue::{QueueName, WorkType, WorkerId},
-    wire::{Capacity, ClaimBatchResponse, ClaimRequest, Code, GrantedWork, ReleaseRequest, Work},
 };
 
 /// How long one claim waits for jobs.
@@ -674,11 +674,10 @@ async fn until(at: Option<Instant>) {
 
 #[cfg(test)]
 mod tests {
+    use quorate_client::Options;
+
     use super::*;
-    use crate::{
-        client::Options,
-        worker::{PostOptions, Url},
-    };
+    use crate::worker::{PostOptions, Url};
 
     struct NoopObserver;
 

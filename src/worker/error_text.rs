@@ -1,7 +1,7 @@
 //! The error text of a failed command. The most informative line comes first, because people see it first and errors
 //! are grouped by it.
 
-/// The number of characters of an error that decide its group (`queue::errors`).
+/// The number of characters of an error that decide its group (`state::errors`).
 const GROUPED_BY: usize = 300;
 
 /// The error of a command whose end is described by `ended`, and whose last output was `output`.

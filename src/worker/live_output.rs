@@ -2,14 +2,12 @@
 
 use std::{future::pending, time::Duration};
 
+use quorate_client::{Client, ClientError, Lease};
 use serde_json::{Value, json, value::to_raw_value};
 use tokio::time::sleep;
+use wire::{GrantedWork, Job};
 
 use super::output::end_of;
-use crate::{
-    client::{Client, ClientError, Lease},
-    wire::{GrantedWork, Job},
-};
 
 /// The time before the first check for new output. Each check comes after twice the time of the last, up to
 /// `POLL_INTERVAL_MAX`. So a short command costs nothing, and a long command an occasional heartbeat.

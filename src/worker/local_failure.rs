@@ -7,8 +7,9 @@
 
 use std::{collections::BTreeMap, ffi::OsString, process::ExitStatus, sync::Mutex};
 
+use state::JobId;
+
 use super::program::StartError;
-use crate::queue::JobId;
 
 /// The exit code of shells for a program that exists but can't be executed.
 const NOT_EXECUTABLE: i32 = 126;

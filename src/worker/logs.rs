@@ -8,21 +8,18 @@ use std::{
     time::Duration,
 };
 
+use quorate_client::Client;
 use tokio::{
     sync::{Notify, watch},
     task::JoinSet,
     time::{Instant, sleep, sleep_until, timeout, timeout_at},
 };
+use wire::{
+    BATCH_ITEMS_MAX, GrantedWork, Item, LOG_WRITE_BYTES_MAX, LogItem, LogStatus, WriteLogsRequest,
+};
 
 use self::buffer::LogBuffer;
 use super::secrets::Secrets;
-use crate::{
-    client::Client,
-    wire::{
-        BATCH_ITEMS_MAX, GrantedWork, Item, LOG_WRITE_BYTES_MAX, LogItem, LogStatus,
-        WriteLogsRequest,
-    },
-};
 
 /// How often the output of running commands is sent.
 const INTERVAL: Duration = Duration::from_secs(1);

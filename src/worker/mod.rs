@@ -15,7 +15,7 @@
 //!
 //! With an [`Endpoint`], a request replaces the command, and is dropped where a command would be stopped.
 //!
-//! This module talks to servers only through [`crate::client`]. It doesn't know whether the worker also gossips. The
+//! This module talks to servers only through [`quorate_client`]. It doesn't know whether the worker also gossips. The
 //! code that starts the worker handles that, and says whether the worker's death would be noticed at once. If a failure
 //! is caused by this machine and not by the job, the job loses no attempt ([`LocalFailure`]).
 

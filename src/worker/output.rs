@@ -6,6 +6,7 @@ use tokio::{
     io::{self, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, Stderr, Stdout},
     sync::watch,
 };
+use wire::RESULT_BYTES_MAX;
 
 use super::{
     logs::LogSource,
@@ -13,7 +14,6 @@ use super::{
     secrets::StreamMasker,
     terminal::{LineFilter, OutputTail},
 };
-use crate::wire::RESULT_BYTES_MAX;
 
 /// The most bytes to read at a time.
 const PIECE_BYTES: usize = 16 << 10;

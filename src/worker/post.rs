@@ -26,11 +26,13 @@ use hyper_util::{
     },
     rt::{TokioExecutor, TokioTimer},
 };
+use quorate_client::address;
 use tokio::{
     sync::Notify,
     time::{sleep, timeout},
 };
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
+use wire::GrantedWork;
 
 use super::{
     local_failure::LocalFailure,
@@ -39,7 +41,6 @@ use super::{
     secrets::Secrets,
     signature::Signer,
 };
-use crate::{client::address, wire::GrantedWork};
 
 /// The most time for DNS, TCP and TLS together.
 const CONNECT_MAX: Duration = Duration::from_secs(10);

@@ -5,8 +5,8 @@ use std::fmt;
 use data_encoding::BASE64;
 use hyper::{Uri, header::HeaderValue};
 use hyper_util::client::legacy::connect::{HttpConnector, proxy::Tunnel};
-
-use crate::{client::address, wire::percent_decoded};
+use quorate_client::address;
+use wire::percent_decoded;
 
 /// A proxy that opens tunnels with `CONNECT`. Shows only its scheme, host and port.
 #[derive(Debug, Clone)]

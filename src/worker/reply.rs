@@ -7,9 +7,9 @@ use hyper::{
     header::{CONTENT_TYPE, LOCATION, RETRY_AFTER},
 };
 use serde_json::value::RawValue;
+use wire::RESULT_BYTES_MAX;
 
 use super::{result::ScanResult, secrets::Secrets, settlement::Settlement, terminal::OutputTail};
-use crate::wire::RESULT_BYTES_MAX;
 
 /// How much of a body to keep in a job's error, bytes.
 const ERROR_BYTES_MAX: usize = 4 << 10;

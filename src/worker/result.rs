@@ -5,8 +5,7 @@
 //! even if the structure is too long or not quite JSON.
 
 use serde_json::{Deserializer, value::RawValue};
-
-use crate::wire::RESULT_BYTES_MAX;
+use wire::RESULT_BYTES_MAX;
 
 /// Some programs print this mark before their first line.
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";

@@ -12,8 +12,9 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
+use wire::AccessToken;
+
 use self::url::UrlMasker;
-use crate::wire::AccessToken;
 
 /// The text in place of a secret.
 const MASK: &[u8] = b"***";

@@ -2,8 +2,14 @@
 
 use std::{collections::BTreeMap, process::ExitStatus, time::Duration};
 
+use quorate_client::{Client, ClientError};
 use serde_json::value::{RawValue, to_raw_value};
+use state::StepName;
 use tokio::time::{Instant, sleep, sleep_until};
+use wire::{
+    ClaimRequest, Code, CompleteRequest, FailRequest, GrantedWork, HeartbeatItem, HeartbeatRequest,
+    ReleaseRequest, RestartRequest, Work,
+};
 
 use super::{
     access::is_transient,
@@ -12,14 +18,6 @@ use super::{
     live_output::{LOG_BYTES_MAX, is_free},
     output::end_of,
     result::ScanResult,
-};
-use crate::{
-    client::{Client, ClientError},
-    queue::StepName,
-    wire::{
-        ClaimRequest, Code, CompleteRequest, FailRequest, GrantedWork, HeartbeatItem,
-        HeartbeatRequest, ReleaseRequest, RestartRequest, Work,
-    },
 };
 
 /// The pause between two tries. In each try the client has already asked every server for a while.
@@ -346,8 +344,9 @@ pub(super) async fn last_moment(mut by: tokio::sync::watch::Receiver<Option<Inst
 mod tests {
     use std::os::unix::process::ExitStatusExt as _;
 
+    use wire::ApiError;
+
     use super::*;
-    use crate::wire::ApiError;
 
     fn ended(code: i32, output: &str, stderr: &str) -> Settlement {
         Settlement::of(ExitStatus::from_raw(code << 8), ScanResult::default(), [output, stderr, ""])

@@ -2,8 +2,8 @@
 
 use std::{fs, io::Write as _, process::Stdio};
 
-use quorate::wire::{ApiError, Code};
 use serde_json::{Value, json};
+use wire::{ApiError, Code};
 
 use crate::{
     clients::user_and_server,

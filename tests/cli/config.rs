@@ -3,7 +3,7 @@
 
 use std::{net::TcpListener, path::Path};
 
-use quorate::config::{
+use quorate_cli::config::{
     Audience, ClientConfig, ConfigFile, ProcessEnvironment, RawConfig, settings,
 };
 use serde_json::Value;

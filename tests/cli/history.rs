@@ -5,8 +5,8 @@ use std::{fs, path::Path, sync::Arc};
 use quorate::{
     archive::{DiskArchive, Options},
     node::{Archive as _, RemovedJob, SystemDiskMeter},
-    queue::{Add, Cancel, ClockMs, Command, Entry, JobId, Limits, NewJob, Stamp, State, WallMs},
 };
+use state::{Add, Cancel, ClockMs, Command, Entry, JobId, Limits, NewJob, Stamp, State, WallMs};
 
 use crate::harness::{Server, TIMEOUT, User, until};
 

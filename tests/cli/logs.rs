@@ -2,11 +2,9 @@
 
 use std::{fmt::Write as _, fs, io::Read as _, process::Stdio, thread};
 
-use quorate::{
-    client::{Client, Options},
-    wire::{LogItem, WriteLogsRequest},
-};
+use quorate_client::{Client, Options};
 use serde_json::Value;
+use wire::{LogItem, WriteLogsRequest};
 
 use crate::{
     clients::user_and_server,

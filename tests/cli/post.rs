@@ -15,12 +15,12 @@ use std::{
 };
 
 use data_encoding::BASE64;
-use quorate::wire::RESULT_BYTES_MAX;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use ring::hmac;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio_rustls::rustls::{ServerConfig, crypto, pki_types::PrivateKeyDer};
+use wire::RESULT_BYTES_MAX;
 
 use self::receiver::{Receiver, Reply, Request, bytes};
 use crate::{

@@ -8,12 +8,10 @@ use std::{
     time::Duration,
 };
 
-use quorate::{
-    client::{Claimed, Client, Failure, Options, Trust, Worker},
-    wire::{AccessToken, ClaimRequest},
-};
+use quorate_client::{Claimed, Client, Failure, Options, Trust, Worker};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustix::process::Signal;
+use wire::{AccessToken, ClaimRequest};
 
 use crate::{
     closed::{ClosedServer, worker},

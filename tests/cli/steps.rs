@@ -8,12 +8,10 @@ use std::{
     thread,
 };
 
-use quorate::{
-    client::{Claimed, Client, Failure, Options, Worker},
-    wire::{ApiError, ClaimRequest, Code, RestartRequest, SavedQuery, WaitRequest},
-};
+use quorate_client::{Claimed, Client, Failure, Options, Worker};
 use rustix::process::Signal;
 use serde_json::{Value, json};
+use wire::{ApiError, ClaimRequest, Code, RestartRequest, SavedQuery, WaitRequest};
 
 use crate::{
     clients::user_and_server,

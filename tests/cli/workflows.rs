@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use quorate::wire::{ApiError, Code};
 use rustix::process::Signal;
 use serde_json::{Value, json};
+use wire::{ApiError, Code};
 
 use crate::{
     clients::user_and_server,

@@ -243,7 +243,7 @@ fn a_backup_token_is_enough_for_queue_backup() {
     assert_eq!(closed.try_queue(1, Some(&token), &["list"]).status.code(), Some(6));
 }
 
-// The scopes of each call are those that the server publishes; `tests/http/tokens.rs` compares them with a table.
+// The scopes of each call are those that the server publishes; `crates/server/tests/http/tokens.rs` compares them with a table.
 #[test]
 #[ignore = "slow"]
 fn each_call_is_open_to_exactly_the_tokens_that_it_names() {

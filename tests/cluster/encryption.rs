@@ -12,13 +12,11 @@ use std::{
     time::Duration,
 };
 
-use quorate::{
-    client::{Client, Options},
-    queue::WorkerId,
-    wire::{AccessToken, AddRequest, ClaimRequest, CompleteRequest, Work},
-};
+use quorate_client::{Client, Options};
 use rustix::process::Signal;
 use serde_json::json;
+use state::WorkerId;
+use wire::{AccessToken, AddRequest, ClaimRequest, CompleteRequest, Work};
 
 use crate::support::{CALL_TIMEOUT, Caller, Cluster, Reply, SetOnFailure, Timers};
 

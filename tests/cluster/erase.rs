@@ -40,7 +40,7 @@ fn post(cluster: &Cluster, server: usize, path: &str, body: &Value) -> Value {
 fn run_job(cluster: &Cluster, server: usize, customer: &str, job: &str) {
     let id = format!("{customer}-{job}");
     let text = |part: &str| format!("{}{part}", marker(customer));
-    let padding = if job.ends_with("long") { 20 * ::queue::STORED_MIN } else { 0 };
+    let padding = if job.ends_with("long") { 20 * state::STORED_MIN } else { 0 };
     let payload = text("payload") + &".".repeat(padding);
     let add = json!({"work_id": id, "share": customer, "payload": payload, "lease_ms": "10m"});
     post(cluster, server, "/work/add", &add);
@@ -77,7 +77,7 @@ fn await_start(cluster: &Cluster, server: usize) {
     cluster.wait_ready(server);
     cluster.eventually("the archive is open, and the log has switched", || {
         let status = get(cluster, server, "/status");
-        let has_switched = status["log_version"]["in_force"] == ::queue::VERSION;
+        let has_switched = status["log_version"]["in_force"] == state::VERSION;
         (has_switched && status["archive"]["available"] == true).then_some(())
     });
 }

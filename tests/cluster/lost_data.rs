@@ -157,7 +157,7 @@ fn a_missing_or_invalid_log_end_is_reported_until_the_next_start() {
     cluster.voters[0].is_founder = true;
     cluster.start_all();
     add(&cluster, 0, "kept", 1);
-    status(&cluster, 0, "it has switched", |it| it["log_version"]["in_force"] == ::queue::VERSION);
+    status(&cluster, 0, "it has switched", |it| it["log_version"]["in_force"] == state::VERSION);
     let file = cluster.data_dir(0).join("log-end");
     let mut is_reported_after = |damage: &dyn Fn()| {
         stop(&mut cluster, 0);
@@ -204,7 +204,7 @@ fn roll_back(variant: Rollback) {
     let mut cluster = Cluster::of_three_with(Timers::Wide, SMALL_LOG);
     for server in 0..3 {
         status(&cluster, server, "it has switched", |it| {
-            it["log_version"]["in_force"] == ::queue::VERSION
+            it["log_version"]["in_force"] == state::VERSION
         });
     }
     assert_eq!(queue(&cluster, 0, &["transfer", "n1", "--timeout", "30s"]).0, Some(0));
@@ -298,7 +298,7 @@ fn a_late_switch_and_a_rollback_under_a_live_leader_raise_no_alarm() {
     let copy = files(&cluster.data_dir(away));
     release(&cluster, leader);
     status(&cluster, leader, "it has switched", |it| {
-        it["log_version"]["in_force"] == ::queue::VERSION
+        it["log_version"]["in_force"] == state::VERSION
     });
     add(&cluster, leader, "switched", 2);
     cluster.start(away);

@@ -11,13 +11,11 @@ use std::{
     time::Duration,
 };
 
-use quorate::{
-    client::{Client, Options},
-    queue::{JobId, Token, WorkerId},
-    wire::{AddRequest, ClaimRequest, CompleteRequest, Work},
-};
+use quorate_client::{Client, Options};
 use rustix::process::Signal;
 use serde_json::json;
+use state::{JobId, Token, WorkerId};
+use wire::{AddRequest, ClaimRequest, CompleteRequest, Work};
 
 use crate::{
     drain::all_replicas_agree,

@@ -2,20 +2,18 @@
 
 use std::time::Duration;
 
-use quorate::{
-    client::{Client, Options, fresh_request_id},
-    queue::WorkerId,
-    wire::{
-        AddRequest, ClaimRequest, CompleteRequest, GrantedWork, HeartbeatItem, HeartbeatRequest,
-        HeartbeatStatus, Work,
-    },
-};
+use quorate_client::{Client, Options, fresh_request_id};
+use state::WorkerId;
 use test_support::wait_for_async;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
     task::JoinHandle,
     time::timeout,
+};
+use wire::{
+    AddRequest, ClaimRequest, CompleteRequest, GrantedWork, HeartbeatItem, HeartbeatRequest,
+    HeartbeatStatus, Work,
 };
 
 use crate::support::{CALL_TIMEOUT, Cluster};

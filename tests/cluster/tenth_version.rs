@@ -24,7 +24,7 @@ fn switch(cluster: &Cluster) {
     for server in 0..3 {
         cluster.eventually("the log has switched", || {
             let status = get(&mut caller(cluster, server), "/status");
-            (status["log_version"]["in_force"] == ::queue::VERSION).then_some(())
+            (status["log_version"]["in_force"] == state::VERSION).then_some(())
         });
     }
 }

@@ -4,7 +4,7 @@ use std::{num::NonZeroU32, time::Duration};
 
 use tokio::time::{sleep, timeout};
 
-use crate::{Client, queue::WorkerId, wire::AnnounceRequest};
+use crate::{Client, wire::AnnounceRequest, wire::queue::WorkerId};
 
 const INTERVAL: Duration = Duration::from_mins(10);
 /// How long the last announcement may delay the worker's exit.

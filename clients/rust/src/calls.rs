@@ -26,7 +26,7 @@ use super::{
     warnings::WarningHandler,
 };
 use crate::{
-    queue::{JobId, JobState, RequestId, WorkerId},
+    wire::queue::{JobId, JobState, RequestId, WorkerId},
     wire::{
         AccessToken, AddBatchRequest, AddBatchResponse, AddRequest, AddResponse, BackupQuery,
         CancelRequest, ClaimBatchResponse, ClaimRequest, ClaimResponse, CompleteRequest,

@@ -8,8 +8,8 @@ use serde::Serialize;
 use crate::{
     Answer, Client, ClientError,
     calls::json,
-    queue::JobId,
     transport::{PreparedRequest, RetryPolicy},
+    wire::queue::JobId,
     wire::{
         AddChildrenRequest, AddChildrenResponse, ChildrenQuery, ChildrenResponse, percent_encoded,
     },

@@ -10,8 +10,8 @@ use serde_json::{Map, Value, json, value::to_raw_value};
 
 use crate::{
     ClientError, Coalescing, Leases, Lost,
-    queue::{JobId, QueueName, WorkerId},
     scripted::{Reply, Server, closed_client_of},
+    wire::queue::{JobId, QueueName, WorkerId},
     wire::{AddRequest, Applied, ClaimRequest, Work},
 };
 

@@ -12,7 +12,7 @@ use super::{
     trust::Trust,
 };
 use crate::{
-    queue::QueueName,
+    wire::queue::QueueName,
     wire::{Event, percent_encoded},
 };
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    queue::{ATTEMPTS_UNLIMITED, AttemptEnd, StepName, Token},
+    wire::queue::{ATTEMPTS_UNLIMITED, AttemptEnd, StepName, Token},
     wire::{Attempt, GetResponse, Job},
 };
 

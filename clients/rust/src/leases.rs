@@ -21,7 +21,7 @@ use tokio::{
 use crate::{
     Client, ClientError, Options,
     calls::NEWS_WITHIN,
-    queue::{JobId, Token, WorkerId},
+    wire::queue::{JobId, Token, WorkerId},
     wire::{GrantedWork, HeartbeatRequest, HeartbeatResponse, ReleaseRequest},
 };
 

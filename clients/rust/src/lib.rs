@@ -68,10 +68,10 @@ pub use token_source::nonblocking_source;
 pub use trust::Trust;
 pub use worker::{Children, Claimed, Failure, Message, StepError, Tasks, Worker};
 
-/// The names of jobs, queues and workers.
-pub use queue;
 /// Requests, responses and errors, as they are on the wire.
 pub use wire;
+/// The ids, names, states and limits in requests and responses.
+pub use wire::queue;
 
 /// Checks that the programs in the README compile.
 #[cfg(doctest)]

@@ -1,7 +1,7 @@
 //! The conditions for a list of jobs, as the path of a request.
 
 use crate::{
-    queue::{JobState, QueueName, WorkType},
+    wire::queue::{JobState, QueueName, WorkType},
     wire::{LIST_LIMIT_DEFAULT, Past, percent_encoded},
 };
 
@@ -71,7 +71,7 @@ impl ListRequest {
 mod tests {
     use super::*;
     use crate::{
-        queue::WorkerId,
+        wire::queue::WorkerId,
         wire::{ErrorGroupId, ListQuery},
     };
 

@@ -5,8 +5,8 @@ use hyper::Method;
 
 use crate::{
     Answer, Client, ClientError,
-    queue::JobId,
     transport::RetryPolicy,
+    wire::queue::JobId,
     wire::{DeleteLogsResponse, LogsQuery, LogsResponse, WriteLogsRequest, WriteLogsResponse},
 };
 

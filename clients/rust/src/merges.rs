@@ -2,7 +2,7 @@
 
 use std::sync::Once;
 
-use crate::{queue::JobId, worker::resume::CURRENT_JOB};
+use crate::{wire::queue::JobId, worker::resume::CURRENT_JOB};
 
 /// Logs a warning if an add was merged into the job that made it. Logs only the first hint of merges and of other adds,
 /// because a loop repeats its mistake.

@@ -60,8 +60,8 @@ mod tests {
 
     use super::*;
     use crate::{
-        queue::{JobId, Token, WorkerId},
         scripted::{Reply, Server, client_of},
+        wire::queue::{JobId, Token, WorkerId},
     };
 
     fn completion() -> CompleteRequest {

@@ -13,7 +13,7 @@ use super::{
     unique::ensure_payload,
 };
 use crate::{
-    queue::{JobId, QueueName, ScheduleName, ShareName, TokenName, WorkerId},
+    wire::queue::{JobId, QueueName, ScheduleName, ShareName, TokenName, WorkerId},
     wire::{
         AccessResponse, AccessToken, AnnounceRequest, AnnounceResponse, AuditResponse,
         AwsKeyResponse, BulkAmong, BulkDeed, BulkRequest, BulkResponse, ChangeRequest,

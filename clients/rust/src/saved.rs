@@ -8,8 +8,8 @@ use serde::{Serialize, de::DeserializeOwned};
 use crate::{
     Answer, Client, ClientError,
     calls::{fresh_request_id, json},
-    queue::{JobId, StepName, WaitStatus},
     transport::{PreparedRequest, RetryPolicy},
+    wire::queue::{JobId, StepName, WaitStatus},
     wire::{
         ProceedRequest, ProceedResponse, ProceedStatus, RestartRequest, SaveRequest, SaveResponse,
         SavedQuery, SavedResponse, SendRequest, SendResponse, SettleResponse, WaitRequest,

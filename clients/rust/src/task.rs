@@ -9,7 +9,7 @@ use crate::{
     Client, ClientError,
     failed_attempts::first_line,
     is_terminal,
-    queue::{InvalidName, JobId, JobState, QueueName, WorkType},
+    wire::queue::{InvalidName, JobId, JobState, QueueName, WorkType},
     wire::{AddRequest, Job},
 };
 

@@ -35,8 +35,8 @@ mod tests {
     use super::*;
     use crate::{
         Coalescing,
-        queue::{JobId, ScheduleName, Token, WorkerId},
         scripted::{Server, client_of, refuse},
+        wire::queue::{JobId, ScheduleName, Token, WorkerId},
         wire::{AddBatchRequest, ClaimRequest, Code, SetScheduleRequest},
     };
 

@@ -25,7 +25,7 @@ use crate::{
     Client, ClientError, Coalescing,
     calls::milliseconds,
     leases::{Lease, Leases, Lost},
-    queue::{QueueName, StepName},
+    wire::queue::{QueueName, StepName},
     wire::{
         AccessToken, AddRequest, ClaimRequest, Code, CompleteRequest, Done, FailRequest,
         GrantedWork, ReleaseRequest, Work,

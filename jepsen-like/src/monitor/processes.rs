@@ -105,7 +105,7 @@ mod tests {
     fn panics_and_errors_are_complaints_and_warnings_are_none() {
         let log = "2026-01-01T00:00:00Z  WARN raft: a peer is unreachable\n\
                    2026-01-01T00:00:00Z ERROR raft: cannot close the log cleanly\n\
-                   thread 'raft' panicked at src/queue/state.rs:3:4:\nboom\n";
+                   thread 'raft' panicked at crates/state/src/state.rs:3:4:\nboom\n";
         let found: Vec<bool> = error_lines(log).map(|(_, is_panic)| is_panic).collect();
         assert_eq!(found, [false, true]);
     }

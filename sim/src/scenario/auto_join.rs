@@ -3,12 +3,10 @@
 
 use std::time::Duration;
 
-use quorate::{
-    node::{ChangeState, Consistency, ProblemCode, VoterChange},
-    queue::State,
-};
+use quorate::node::{ChangeState, Consistency, ProblemCode, VoterChange};
 use raft::{PeerId, Role};
 use rand::{RngExt as _, seq::SliceRandom as _};
+use state::State;
 
 use super::{
     divergence::corrupt_an_entry,

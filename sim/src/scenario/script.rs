@@ -2,12 +2,10 @@
 
 use std::{sync::mpsc, time::Duration};
 
-use quorate::{
-    node::{Consistency, Handle, ProblemCode},
-    queue::{self, Add, Command, JobId, NewJob, Payload, State},
-};
+use quorate::node::{Consistency, Handle, ProblemCode};
 use raft::{Role, Status};
 use rand::{SeedableRng, rngs::StdRng};
+use state::{self, Add, Command, JobId, NewJob, Payload, State};
 use tokio::{sync::watch, time};
 
 use crate::{
@@ -95,7 +93,7 @@ impl Script<'_> {
         self.cluster.release_upgrade();
         let leader = self.leader()?;
         self.wait_for("the newest log version", STEP_TIMEOUT, |script| {
-            Ok(script.cluster.log_version() == queue::VERSION)
+            Ok(script.cluster.log_version() == state::VERSION)
         })?;
         self.add_jobs(leader, 3)?;
         self.settle()?;

@@ -3,12 +3,10 @@
 
 use std::sync::Arc;
 
-use quorate::{
-    node::{NotAppliedReason, Unavailable},
-    queue::{
-        Action, BulkAction, Command, Complete, NewJob, Outcome, QueuePattern, QueueRestriction,
-        SaveTarget, SetOwner,
-    },
+use quorate::node::{NotAppliedReason, Unavailable};
+use state::{
+    Action, BulkAction, Command, Complete, NewJob, Outcome, QueuePattern, QueueRestriction,
+    SaveTarget, SetOwner,
 };
 use tokio::time::{self, error::Elapsed};
 

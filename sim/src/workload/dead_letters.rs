@@ -1,11 +1,11 @@
 //! Moved dead letters, their dependents and the maximum age, in two queues that aren't in the history. The invariants judge
 //! them on every replica, also after a snapshot.
 
-use quorate::queue::{
+use rand::RngExt;
+use state::{
     Action, Add, BulkAction, CancelByToken, Command, Complete, ConfigureQueue, Fail, JobId,
     JobState, LeaseRef, NewJob, Patch, QueueName, Retry, SetQueue, SetRetryPolicy,
 };
-use rand::RngExt;
 
 use super::{Client, name, new_job};
 

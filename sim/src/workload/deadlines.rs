@@ -4,14 +4,12 @@
 //! state, so the client of any host can judge it, also after a restart. Schedules and access tokens follow the wall clock of
 //! the entries, so that must not be ahead either.
 
-use quorate::{
-    node::Consistency,
-    queue::{
-        Action, Add, Command, ConfigureQueue, Delay, Filter, JobId, JobState, NewJob, Patch,
-        QueueName, SetQueue, SetRetryPolicy, State, WallMs,
-    },
-};
+use quorate::node::Consistency;
 use rand::RngExt;
+use state::{
+    Action, Add, Command, ConfigureQueue, Delay, Filter, JobId, JobState, NewJob, Patch, QueueName,
+    SetQueue, SetRetryPolicy, State, WallMs,
+};
 
 use super::{Client, HOLD, name, new_job};
 use crate::{

@@ -4,11 +4,11 @@
 
 use std::collections::BTreeMap;
 
-use quorate::queue::{
+use rand::RngExt;
+use state::{
     Action, Add, Command, CommandReply, Complete, JobId, LeaseRef, NextCall, OutcomeKind,
     PathObstacle, Proceed, RunReport, Signal, StepName, Verdict, Version, Wait, WaitStatus,
 };
-use rand::RngExt;
 
 use super::{
     Client, name, new_job,

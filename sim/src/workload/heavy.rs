@@ -5,16 +5,14 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use quorate::{
-    node::{Consistency, Handle},
-    queue::{
-        Action, Add, Command, DiscardJobs, Filter, JobId, JobState, JobView, NewJob, Payload,
-        QueueName, State, TAGS_MAX,
-    },
-    wire::PAYLOAD_BYTES_MAX,
-};
+use quorate::node::{Consistency, Handle};
 use rand::RngExt;
+use state::{
+    Action, Add, Command, DiscardJobs, Filter, JobId, JobState, JobView, NewJob, Payload,
+    QueueName, State, TAGS_MAX,
+};
 use tokio::time;
+use wire::PAYLOAD_BYTES_MAX;
 
 use self::rounds::{FillStage, ResourceToFill};
 use super::{Client, CommandError, HOLD, name, new_job};

@@ -3,12 +3,12 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use quorate::queue::{
+use rand::RngExt;
+use state::{
     Action, Add, CallEffect, Claim, ClaimedJob, Command, CommandReply, Complete, Fail, JobId,
     JobState, LeaseRef, Patch, QueueName, RequestId, Retry, RetryJobs, SetPlacement, SetQueue,
     WorkerId,
 };
-use rand::RngExt;
 use tokio::time;
 
 use super::{AGAIN, Client, HOLD, TIMEOUT, Workload, name, new_job};

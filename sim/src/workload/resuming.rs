@@ -7,15 +7,13 @@ use jepsen_like::{
     checker::Verdict,
     watch::{ResumeCall, ResumingJobRecord, SavedValueChecker},
 };
-use quorate::{
-    node::Consistency,
-    queue::{
-        Action, Add, Cancel, Command, CommandReply, Dependencies, JobId, JobOrTombstone, LeaseRef,
-        QueueName, Save, SaveTarget, SendMessage, State, StepName, Token, WAIT_TIMEOUT_MS_MAX,
-        Wait, WorkflowWait,
-    },
-};
+use quorate::node::Consistency;
 use serde_json::{Value, json};
+use state::{
+    Action, Add, Cancel, Command, CommandReply, Dependencies, JobId, JobOrTombstone, LeaseRef,
+    QueueName, Save, SaveTarget, SendMessage, State, StepName, Token, WAIT_TIMEOUT_MS_MAX, Wait,
+    WorkflowWait,
+};
 use tokio::time;
 
 use super::{Client, HOLD, TIMEOUT, name, new_job};

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use quorate::queue::{
+use rand::RngExt;
+use state::{
     Action, AddToExistingQueue, AddUnique, AddWithConditions, COST_TAG, CancelByToken, Command,
     CommandReply, Complete, CompleteUnique, CompleteWithConditions, Conditions, ConfigureQueue,
     Fail, JobId, LeaseRef, NewJob, OnDuplicate, Patch, PauseShare, QueueName, ReleaseWithDetails,
     Retry, SetLease, SetQueue, SetShareLimits, ShareName, UNIQUE_TAG,
 };
-use rand::RngExt;
 
 use super::{AGAIN, Client, name, new_job};
 

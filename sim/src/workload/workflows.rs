@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate::queue::{
+use state::{
     AddChildren, AddWithConditions, AttemptMark, Cancel, Command, Fail, JobId, LeaseRef, QueueName,
     Restart, Retry, Save, SaveTarget, SendMessage, SetOwner, StepFailure, StepName, Wait,
     WorkflowWait,

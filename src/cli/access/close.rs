@@ -1,15 +1,13 @@
 //! `queue close` and `queue open`: decide whether the cluster accepts calls without encryption and access tokens.
 
 use clap::Args;
+use quorate_client::Answer;
+use wire::AccessResponse;
 
-use crate::{
-    cli::{
-        base::{Exit, Failure},
-        output::report::{Cell, CommandOutput, Table},
-        session::Session,
-    },
-    client::Answer,
-    wire::AccessResponse,
+use crate::cli::{
+    base::{Exit, Failure},
+    output::report::{Cell, CommandOutput, Table},
+    session::Session,
 };
 
 const CLOSE_NOTES: &str = "\

@@ -3,7 +3,13 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
+use quorate_client::{Answer, Trust};
 use serde_json::json;
+use state::{self, QueuePattern, TokenName};
+use wire::{
+    AwsKeyResponse, CreateTokenRequest, CreateTokenResponse, RevokeTokenResponse, TokenInfo,
+    TokensResponse,
+};
 
 use crate::{
     cli::{
@@ -16,13 +22,7 @@ use crate::{
         },
         session::Session,
     },
-    client::{Answer, Trust},
     config,
-    queue::{self, QueuePattern, TokenName},
-    wire::{
-        AwsKeyResponse, CreateTokenRequest, CreateTokenResponse, RevokeTokenResponse, TokenInfo,
-        TokensResponse,
-    },
 };
 
 const EXAMPLES: &str = "\
@@ -105,7 +105,7 @@ enum Scope {
     Metrics,
 }
 
-impl From<Scope> for queue::Scope {
+impl From<Scope> for state::Scope {
     fn from(scope: Scope) -> Self {
         match scope {
             Scope::Read => Self::Read,

@@ -2,11 +2,9 @@
 
 use std::process::ExitCode;
 
-use crate::{
-    client::ClientError,
-    queue::JobState,
-    wire::{Applied, Code},
-};
+use quorate_client::ClientError;
+use state::JobState;
+use wire::{Applied, Code};
 
 /// An exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -111,8 +109,9 @@ pub(super) const fn applied(error: &ClientError) -> Applied {
 
 #[cfg(test)]
 mod tests {
+    use wire::ApiError;
+
     use super::*;
-    use crate::wire::ApiError;
 
     #[test]
     fn every_code_of_the_contract_ends_as_its_status_says() {

@@ -1,14 +1,12 @@
 //! A command's failure: an exit code, and a message as text or JSON.
 
+use quorate_client::ClientError;
 use serde::Serialize;
 use serde_json::{Map, Value};
+use wire::{ApiError, Applied, Code};
 
 use super::exit::{Exit, applied};
-use crate::{
-    client::ClientError,
-    config::ConfigErrors,
-    wire::{ApiError, Applied, Code},
-};
+use crate::config::ConfigErrors;
 
 /// A failed command.
 #[derive(Debug, Clone, PartialEq)]

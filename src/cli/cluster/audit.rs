@@ -1,20 +1,18 @@
 //! `queue audit`: lists who changed the cluster, and which calls were refused.
 
 use clap::Args;
+use quorate_client::Answer;
+use wire::{AuditResponse, AuditedCall};
 
-use crate::{
-    cli::{
-        base::{Exit, Failure},
-        input::clock_time::moment,
-        output::{
-            pages::{PagePrinter, items_of, page_size},
-            report::{Cell, CommandOutput, StdoutState, Table},
-            times::{dated, in_utc, now_ms},
-        },
-        session::Session,
+use crate::cli::{
+    base::{Exit, Failure},
+    input::clock_time::moment,
+    output::{
+        pages::{PagePrinter, items_of, page_size},
+        report::{Cell, CommandOutput, StdoutState, Table},
+        times::{dated, in_utc, now_ms},
     },
-    client::Answer,
-    wire::{AuditResponse, AuditedCall},
+    session::Session,
 };
 
 const EXAMPLES: &str = "\

@@ -10,27 +10,27 @@ use std::{
 
 use bytes::Bytes;
 use clap::Args;
+use quorate::node::{
+    Backup, BackupContents, BackupVerifier, DamagedPayloads, OfflineQueue, OpenError,
+};
+use quorate_client::{Client, ClientError, Download};
 use raft::SalvageReport;
 use serde_json::{Value, json};
+use state::{JobId, WallMs};
 use tokio::{
     fs::{self, File, OpenOptions},
     io::{AsyncWrite, AsyncWriteExt as _},
     time::timeout,
 };
 use ulid::Ulid;
+use wire::{BackupQuery, Code, Freshness};
 
 use super::restore::{scratch_file, verify};
-use crate::{
-    cli::{
-        base::{Exit, Failure, files::is_stream, signals::Signals},
-        output::report::{CommandOutput, OutputStyle, Table, cannot_print, print_stderr, readable},
-        server::{SystemInterfaces, running::of_open_error},
-        session::Session,
-    },
-    client::{Client, ClientError, Download},
-    node::{Backup, BackupContents, BackupVerifier, DamagedPayloads, OfflineQueue, OpenError},
-    queue::{JobId, WallMs},
-    wire::{BackupQuery, Code, Freshness},
+use crate::cli::{
+    base::{Exit, Failure, files::is_stream, signals::Signals},
+    output::report::{CommandOutput, OutputStyle, Table, cannot_print, print_stderr, readable},
+    server::{SystemInterfaces, running::of_open_error},
+    session::Session,
 };
 
 /// The most jobs that a message names. The JSON output has all.

@@ -4,7 +4,9 @@ use std::{pin::pin, time::Duration};
 
 use clap::{Args, ValueEnum};
 use indicatif::{ProgressBar, ProgressStyle};
+use quorate_client::{ClientError, Trust};
 use serde_json::{Map, Value, json};
+use state::QueueName;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use ulid::Ulid;
@@ -17,9 +19,7 @@ use crate::{
         output::report::{CommandOutput, OutputStyle, Table, cannot_print},
         session::Credentials,
     },
-    client::{ClientError, Trust},
     config::{self, ClientConfig, ProcessEnvironment},
-    queue::QueueName,
 };
 
 const EXAMPLES: &str = "\

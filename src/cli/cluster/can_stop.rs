@@ -13,8 +13,11 @@ use bytes::Bytes;
 use clap::Args;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::{Request, Uri};
+use quorate::node::ProblemCode;
+use quorate_client::{Client, ClientError};
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
+use wire::{Follower, LeaseStatus, Problem, ServerFitness};
 
 use super::status::ask_each;
 use crate::{
@@ -24,10 +27,7 @@ use crate::{
         output::report::{Cell, CommandOutput, Table, for_people, readable},
         session::Session,
     },
-    client::{Client, ClientError},
     config,
-    node::ProblemCode,
-    wire::{Follower, LeaseStatus, Problem, ServerFitness},
 };
 
 /// How long the voters may take to acknowledge a new request of the leader, and to copy the committed entries.
@@ -331,8 +331,9 @@ fn obstacle(
 
 #[cfg(test)]
 mod tests {
+    use wire::Reads;
+
     use super::*;
-    use crate::wire::Reads;
 
     const REQUIRED: Required = Required { commit_index: 10, within_ms: 100 };
 

@@ -3,7 +3,9 @@
 use std::slice;
 
 use clap::Args;
+use quorate_client::Client;
 use serde_json::json;
+use wire::NodeStatus;
 
 use crate::{
     cli::{
@@ -11,9 +13,7 @@ use crate::{
         output::report::{Cell, CommandOutput, Table, print_stderr},
         session::Session,
     },
-    client::Client,
     config::Format,
-    wire::NodeStatus,
 };
 
 const NOTES: &str = "\

@@ -24,6 +24,7 @@ use hyper::{
     service::service_fn,
 };
 use hyper_util::rt::{TokioIo, TokioTimer};
+use quorate_client::{Client, ClientError};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use tokio::{
@@ -31,15 +32,12 @@ use tokio::{
     sync::Semaphore,
     time::{sleep, timeout},
 };
+use wire::{ApiError, Code};
 
-use crate::{
-    cli::{
-        base::{Exit, Failure, random::random_bytes},
-        output::report::{CommandOutput, Table},
-        session::Session,
-    },
-    client::{Client, ClientError},
-    wire::{ApiError, Code},
+use crate::cli::{
+    base::{Exit, Failure, random::random_bytes},
+    output::report::{CommandOutput, Table},
+    session::Session,
 };
 
 const NOTES: &str = "\

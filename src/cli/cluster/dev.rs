@@ -6,11 +6,13 @@ mod view;
 use std::time::Duration;
 
 use clap::Args;
+use quorate_client::Client;
 use serde_json::json;
 use tokio::{
     sync::watch,
     time::{MissedTickBehavior, interval, sleep},
 };
+use wire::TransferRequest;
 
 use self::{
     load::LoadGenerator,
@@ -26,9 +28,7 @@ use crate::{
         },
         session::{Credentials, client},
     },
-    client::Client,
     config::{Format, ProcessEnvironment},
-    wire::TransferRequest,
 };
 
 /// How often the servers are asked and the screen is updated.

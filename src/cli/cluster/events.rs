@@ -1,6 +1,9 @@
 //! `queue events`: prints events live, one per line.
 
 use clap::Args;
+use quorate_client::{EventsRequest, StreamItem};
+use state::{JobId, QueueName};
+use wire::{AuditedCall, Event, EventType};
 
 use super::audit;
 use crate::{
@@ -13,10 +16,7 @@ use crate::{
         },
         session::Session,
     },
-    client::{EventsRequest, StreamItem},
     config::Format,
-    queue::{JobId, QueueName},
-    wire::{AuditedCall, Event, EventType},
 };
 
 const NOTES: &str = "\

@@ -3,15 +3,13 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Args;
+use quorate_client::{Answer, Client};
+use wire::ElectionStatus;
 
-use crate::{
-    cli::{
-        base::{Exit, Failure},
-        output::report::{Cell, CommandOutput, Table, for_people},
-        session::Session,
-    },
-    client::{Answer, Client},
-    wire::ElectionStatus,
+use crate::cli::{
+    base::{Exit, Failure},
+    output::report::{Cell, CommandOutput, Table, for_people},
+    session::Session,
 };
 
 /// How many changes a table shows; `-o json` shows all.

@@ -1,18 +1,16 @@
 //! `queue members`: shows which servers and workers are alive.
 
 use clap::Args;
+use quorate_client::{Answer, Client};
+use wire::{MemberKind, MemberState, PeerMember, PeersResponse};
 
-use crate::{
-    cli::{
-        base::{Exit, Failure},
-        output::{
-            pages::items_of,
-            report::{Cell, CommandOutput, Table, for_people, serde_name, shortened},
-        },
-        session::Session,
+use crate::cli::{
+    base::{Exit, Failure},
+    output::{
+        pages::items_of,
+        report::{Cell, CommandOutput, Table, for_people, serde_name, shortened},
     },
-    client::{Answer, Client},
-    wire::{MemberKind, MemberState, PeerMember, PeersResponse},
+    session::Session,
 };
 
 const NOTES: &str = "\

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use clap::Args;
 use serde_json::json;
+use wire::ReloadResponse;
 
 use crate::{
     cli::{
@@ -11,7 +12,6 @@ use crate::{
         session::Session,
     },
     config::Format,
-    wire::ReloadResponse,
 };
 
 /// Make the servers read their files again.

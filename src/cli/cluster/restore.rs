@@ -9,7 +9,11 @@ use std::{
 
 use bytes::Bytes;
 use clap::Args;
+use quorate::node::{
+    self, BackupContents, BackupError, BackupVerifier, OpenError, RestoreError, RestoreSummary,
+};
 use serde_json::json;
+use state::WallMs;
 use tls::ClusterKey;
 use ulid::Ulid;
 
@@ -31,10 +35,6 @@ use crate::{
         },
     },
     config::{Audience, Config, ProcessEnvironment, RawConfig},
-    node::{
-        self, BackupContents, BackupError, BackupVerifier, OpenError, RestoreError, RestoreSummary,
-    },
-    queue::WallMs,
 };
 
 /// How many bytes of a pipe are copied at a time.

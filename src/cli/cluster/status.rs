@@ -1,20 +1,18 @@
 //! `queue status`: shows problems and how to fix them, the server that responds, and job counts.
 
 use clap::Args;
+use quorate_client::{Answer, Client, ClientError};
+use state::JobState;
 use tokio::task::JoinSet;
+use wire::{NodeStatus, Problem};
 
-use crate::{
-    cli::{
-        base::{Exit, Failure},
-        output::{
-            report::{Cell, CommandOutput, Table, for_people, print_stderr, readable, state_name},
-            times::{dated, now_ms},
-        },
-        session::Session,
+use crate::cli::{
+    base::{Exit, Failure},
+    output::{
+        report::{Cell, CommandOutput, Table, for_people, print_stderr, readable, state_name},
+        times::{dated, now_ms},
     },
-    client::{Answer, Client, ClientError},
-    queue::JobState,
-    wire::{NodeStatus, Problem},
+    session::Session,
 };
 
 /// Show problems and how to fix them, the state of the server that responds, and job counts.

@@ -5,7 +5,10 @@ mod overview;
 use std::time::Duration;
 
 use clap::Args;
+use quorate_client::{Client, ClientError, ListRequest};
+use state::JobState;
 use tokio::{sync::watch, time::sleep};
+use wire::RatesQuery;
 
 use self::overview::{Overview, neediest_queues};
 use crate::{
@@ -18,10 +21,7 @@ use crate::{
         },
         session::Session,
     },
-    client::{Client, ClientError, ListRequest},
     config::Format,
-    queue::JobState,
-    wire::RatesQuery,
 };
 
 /// How often the cluster is asked, as often as by the dashboard.

@@ -1,15 +1,13 @@
 //! `queue transfer`: makes another server the leader.
 
 use clap::Args;
+use quorate_client::Answer;
+use wire::{TransferRequest, TransferResponse};
 
-use crate::{
-    cli::{
-        base::{Exit, Failure},
-        output::report::{Cell, CommandOutput, Table},
-        session::Session,
-    },
-    client::Answer,
-    wire::{TransferRequest, TransferResponse},
+use crate::cli::{
+    base::{Exit, Failure},
+    output::report::{Cell, CommandOutput, Table},
+    session::Session,
 };
 
 /// Transfer leadership to another server; prints the new leader.

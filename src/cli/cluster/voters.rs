@@ -6,6 +6,8 @@ use std::{
 };
 
 use clap::Args;
+use quorate_client::{Answer, Client, ClientError};
+use wire::{VoterRequest, VoterResponse};
 
 use crate::{
     cli::{
@@ -13,9 +15,7 @@ use crate::{
         output::report::{Cell, CommandOutput, Table, print_stderr},
         session::Session,
     },
-    client::{Answer, Client, ClientError},
     config::duration,
-    wire::{VoterRequest, VoterResponse},
 };
 
 /// How long the server waits for the change in each call, ms: the progress is updated that often.

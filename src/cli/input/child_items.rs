@@ -10,23 +10,21 @@ use std::{
 
 use data_encoding::HEXLOWER;
 use indicatif::ProgressBar;
+use quorate_client::ClientError;
 use serde_json::value::RawValue;
 use sha2::{Digest as _, Sha256};
+use state::{
+    CHILDREN_MAX, JobId, NAME_DEFAULT, PARENT_TAG, QueueName, TAGS_MAX, UNIQUE_TAG, WorkType,
+};
 use tokio::sync::oneshot;
+use wire::{AddChildrenRequest, AddRequest, BATCH_ITEMS_MAX};
 
 use super::{
     job_defaults::JobDefaults,
     job_file::{self, FileOptions, IF_DATA, ImportError, ParsedJob, REQUEST_BYTES},
     line_hints::{HintPrinter, of_line},
 };
-use crate::{
-    cli::base::{Exit, Failure},
-    client::ClientError,
-    queue::{
-        CHILDREN_MAX, JobId, NAME_DEFAULT, PARENT_TAG, QueueName, TAGS_MAX, UNIQUE_TAG, WorkType,
-    },
-    wire::{AddChildrenRequest, AddRequest, BATCH_ITEMS_MAX},
-};
+use crate::cli::base::{Exit, Failure};
 
 /// A request whose items are already encoded.
 pub(crate) type ChildPage = AddChildrenRequest<Box<RawValue>>;

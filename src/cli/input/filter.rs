@@ -1,13 +1,11 @@
 //! The options that select jobs, shared by many commands.
 
 use clap::{ArgGroup, Args};
+use quorate_client::ListRequest;
+use state::{JobState, QueueName, ShareName, StepName, WorkType, WorkerId};
+use wire::{ErrorGroupId, JobFilter, Past};
 
 use super::{clock_time::moment, values};
-use crate::{
-    client::ListRequest,
-    queue::{JobState, QueueName, ShareName, StepName, WorkType, WorkerId},
-    wire::{ErrorGroupId, JobFilter, Past},
-};
 
 /// Conditions on jobs; a job has to meet all of them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]

@@ -1,7 +1,9 @@
 //! The flags of `queue add` as defaults for the jobs of a file.
 
+use state::COST_TAG;
+use wire::AddRequest;
+
 use super::job_file::IF_DATA;
-use crate::{queue::COST_TAG, wire::AddRequest};
 
 /// The values for jobs that don't have their own.
 #[derive(Clone, Default)]
@@ -30,7 +32,7 @@ impl JobDefaults {
         if job.max_attempts.is_none() {
             if let Some((duration, backoff)) = self.retry_for.zip(job.backoff) {
                 let attempts = backoff.attempts_within(duration);
-                job.max_attempts = attempts.or(Some(queue::MAX_ATTEMPTS_MAX));
+                job.max_attempts = attempts.or(Some(state::MAX_ATTEMPTS_MAX));
             }
             fill!(max_attempts backoff);
         }

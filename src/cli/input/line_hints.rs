@@ -3,12 +3,10 @@
 use std::collections::BTreeSet;
 
 use indicatif::ProgressBar;
+use quorate_client::ClientError;
+use wire::AddRequest;
 
-use crate::{
-    cli::{base::Failure, output::report::print_stderr},
-    client::ClientError,
-    wire::AddRequest,
-};
+use crate::cli::{base::Failure, output::report::print_stderr};
 
 /// How many lines of a file get a hint.
 const HINTS_MAX: usize = 10;

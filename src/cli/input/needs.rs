@@ -1,9 +1,7 @@
 //! Reads `--need` and `--capacity`: the resources that a job needs and that a worker has.
 
-use crate::{
-    node::{MemoryMeter as _, SystemMemoryMeter},
-    wire::{Capacity, Need, Needs, Resource},
-};
+use quorate::node::{MemoryMeter as _, SystemMemoryMeter};
+use wire::{Capacity, Need, Needs, Resource};
 
 /// Reads `cores=4` or `gpu=a100`: a whole number is an amount.
 pub(crate) fn need(text: &str) -> Result<(String, Need), String> {

@@ -1,8 +1,9 @@
 //! Reads the states of jobs on the command line.
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-
-use crate::{client::is_terminal, queue::JobState, wire::ChildState};
+use quorate_client::is_terminal;
+use state::JobState;
+use wire::ChildState;
 
 const STATES: [JobState; 9] = [
     JobState::Scheduled,

@@ -80,8 +80,9 @@ pub(crate) fn tag(text: &str) -> Result<(String, String), String> {
 
 #[cfg(test)]
 mod tests {
+    use wire::parse_duration_ms;
+
     use super::*;
-    use crate::wire::parse_duration_ms;
 
     #[test]
     fn json_is_kept_as_it_came() {

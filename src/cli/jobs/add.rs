@@ -8,7 +8,12 @@ use std::{
 
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
+use quorate_client::{Answer, fresh_job_id};
 use serde_json::value::RawValue;
+use state::{
+    GroupName, JobId, KEY_BYTES_MAX, OnDuplicate, QueueName, RATE_MAX, ShareName, WorkType,
+};
+use wire::{AddRequest, AddResponse, Need, PAYLOAD_BYTES_MAX};
 
 use super::{
     add_words::{AddWords, check_not_a_wait},
@@ -28,12 +33,7 @@ use crate::{
         },
         session::Session,
     },
-    client::{Answer, fresh_job_id},
     config,
-    queue::{
-        GroupName, JobId, KEY_BYTES_MAX, OnDuplicate, QueueName, RATE_MAX, ShareName, WorkType,
-    },
-    wire::{AddRequest, AddResponse, Need, PAYLOAD_BYTES_MAX},
 };
 
 const EXAMPLES: &str = "\
@@ -338,12 +338,10 @@ fn report(response: &Answer<AddResponse>, sent: &JobId) -> CommandOutput {
 #[cfg(test)]
 mod tests {
     use clap::Parser as _;
+    use quorate_client::ClientError;
 
     use super::*;
-    use crate::{
-        cli::args::{Cli, Command},
-        client::ClientError,
-    };
+    use crate::cli::args::{Cli, Command};
 
     fn parse(words: &[&str]) -> Result<AddArgs, clap::Error> {
         let cli = Cli::try_parse_from(["queue", "add"].iter().chain(words))?;

@@ -3,11 +3,9 @@
 use std::ffi::OsString;
 
 use clap::Args;
+use state::{InvalidName, QueueName};
 
-use crate::{
-    cli::base::Failure,
-    queue::{InvalidName, QueueName},
-};
+use crate::cli::base::Failure;
 
 const TOO_MANY: &str = "too many arguments: `queue add` takes a queue and one payload. Put JSON in single quotes, so that the \
                         shell doesn't split it: queue add mail '{\"to\": \"a\"}'";

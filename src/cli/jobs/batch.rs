@@ -3,7 +3,10 @@
 use std::{fmt::Display, sync::Arc, time::Duration};
 
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use quorate_client::{Answer, ClientError};
+use state::JobId;
 use tokio::{task::spawn_blocking, time::Instant};
+use wire::{AddChildrenResponse, ChildCounts, Code};
 
 use super::get;
 use crate::{
@@ -16,9 +19,6 @@ use crate::{
         },
         session::Session,
     },
-    client::{Answer, ClientError},
-    queue::JobId,
-    wire::{AddChildrenResponse, ChildCounts, Code},
     worker::script::is_full,
 };
 

@@ -4,23 +4,21 @@ use std::{cell::Cell, collections::BTreeSet, io::IsTerminal as _};
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
+use quorate_client::{ClientError, ListRequest};
+use state::{JOBS_AT_ONCE, JobId, JobState, MADE_BYTES_MAX};
+use wire::{
+    BATCH_ITEMS_MAX, BulkAmong, BulkDeed, BulkRequest, BulkResponse, Code, Cursor, JobChanges,
+    JobFilter,
+};
 
-use crate::{
-    cli::{
-        base::{Exit, Failure},
-        input::filter::FilterArgs,
-        output::{
-            pages::page_size,
-            report::{CommandOutput, Table, jobs, print_stderr},
-        },
-        session::Session,
+use crate::cli::{
+    base::{Exit, Failure},
+    input::filter::FilterArgs,
+    output::{
+        pages::page_size,
+        report::{CommandOutput, Table, jobs, print_stderr},
     },
-    client::{ClientError, ListRequest},
-    queue::{JOBS_AT_ONCE, JobId, JobState, MADE_BYTES_MAX},
-    wire::{
-        BATCH_ITEMS_MAX, BulkAmong, BulkDeed, BulkRequest, BulkResponse, Code, Cursor, JobChanges,
-        JobFilter,
-    },
+    session::Session,
 };
 
 /// The most jobs that a filter may match without `--limit` or `--all`.

@@ -1,17 +1,15 @@
 //! `queue cancel`: cancels jobs by their ids, or those that match a filter.
 
 use clap::Args;
+use state::JobState;
+use wire::BulkDeed;
 
 use super::bulk::{BulkOperation, SelectionArgs};
-use crate::{
-    cli::{
-        base::{Exit, Failure},
-        input::{filter::job_or_filter, states},
-        output::settled,
-        session::Session,
-    },
-    queue::JobState,
-    wire::BulkDeed,
+use crate::cli::{
+    base::{Exit, Failure},
+    input::{filter::job_or_filter, states},
+    output::settled,
+    session::Session,
 };
 
 const EXAMPLES: &str = "\

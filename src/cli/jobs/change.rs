@@ -3,6 +3,9 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use clap::{ArgGroup, Args};
+use quorate_client::Answer;
+use state::{JobState, QueueName};
+use wire::{BulkDeed, ChangeRequest, ChangeResponse, JobChanges, PAYLOAD_BYTES_MAX};
 
 use super::bulk::{BulkOperation, SelectionArgs};
 use crate::{
@@ -12,10 +15,7 @@ use crate::{
         output::report::{CommandOutput, Table, serde_name},
         session::Session,
     },
-    client::Answer,
     config,
-    queue::{JobState, QueueName},
-    wire::{BulkDeed, ChangeRequest, ChangeResponse, JobChanges, PAYLOAD_BYTES_MAX},
 };
 
 const EXAMPLES_OF_CHANGE: &str = "\

@@ -2,16 +2,14 @@
 
 use clap::Args;
 use serde_json::json;
+use state::{JobId, StepName};
+use wire::{ChildCounts, ChildState, ChildrenQuery, ChildrenResponse, PAGE_MAX};
 
-use crate::{
-    cli::{
-        base::{Exit, Failure},
-        input::states,
-        output::{child_rows, pages::PagePrinter, report::StdoutState},
-        session::Session,
-    },
-    queue::{JobId, StepName},
-    wire::{ChildCounts, ChildState, ChildrenQuery, ChildrenResponse, PAGE_MAX},
+use crate::cli::{
+    base::{Exit, Failure},
+    input::states,
+    output::{child_rows, pages::PagePrinter, report::StdoutState},
+    session::Session,
 };
 
 const EXAMPLES: &str = "\

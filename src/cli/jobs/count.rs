@@ -1,21 +1,19 @@
 //! `queue count`: counts jobs.
 
 use clap::{Args, ValueEnum};
+use quorate_client::Answer;
+use state::QueueName;
+use wire::CountResponse;
 
 use super::list::suggest_archive;
-use crate::{
-    cli::{
-        base::{Exit, Failure},
-        input::{
-            filter::FilterArgs,
-            states::{self, StateOrAny},
-        },
-        output::report::{Cell, CommandOutput, Table, state_name},
-        session::Session,
+use crate::cli::{
+    base::{Exit, Failure},
+    input::{
+        filter::FilterArgs,
+        states::{self, StateOrAny},
     },
-    client::Answer,
-    queue::QueueName,
-    wire::CountResponse,
+    output::report::{Cell, CommandOutput, Table, state_name},
+    session::Session,
 };
 
 const EXAMPLES: &str = "\

@@ -3,27 +3,25 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use quorate_client::ClientError;
+use state::{JobId, JobState, QueueName, Rev};
+use wire::{
+    BulkDeed, BulkDone, BulkResponse, Code, DiscardRequest, DiscardResponse, Discarded,
+    DiscardedJobs,
+};
 
 use super::bulk::{BulkOperation, SelectionArgs, warn_of_unsearched};
-use crate::{
-    cli::{
-        base::{Exit, Failure},
-        input::{
-            filter::{FilterArgs, job_or_filter},
-            states::{self, StateOrAny},
-        },
-        output::{
-            pages::page_size,
-            report::{CommandOutput, Table, jobs, print_stderr},
-        },
-        session::Session,
+use crate::cli::{
+    base::{Exit, Failure},
+    input::{
+        filter::{FilterArgs, job_or_filter},
+        states::{self, StateOrAny},
     },
-    client::ClientError,
-    queue::{JobId, JobState, QueueName, Rev},
-    wire::{
-        BulkDeed, BulkDone, BulkResponse, Code, DiscardRequest, DiscardResponse, Discarded,
-        DiscardedJobs,
+    output::{
+        pages::page_size,
+        report::{CommandOutput, Table, jobs, print_stderr},
     },
+    session::Session,
 };
 
 const EXAMPLES: &str = "\

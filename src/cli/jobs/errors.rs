@@ -3,21 +3,19 @@
 use std::cmp::Reverse;
 
 use clap::Args;
+use quorate_client::{Answer, ListRequest};
+use state::{JobState, QueueName};
+use wire::{ErrorGroup, ErrorsResponse};
 
-use crate::{
-    cli::{
-        base::{Exit, Failure},
-        input::{filter::FilterArgs, states},
-        output::{
-            pages::{PagePrinter, items_of},
-            report::{Cell, CommandOutput, Table, gist, shortened},
-            times::{from_now, now_ms},
-        },
-        session::Session,
+use crate::cli::{
+    base::{Exit, Failure},
+    input::{filter::FilterArgs, states},
+    output::{
+        pages::{PagePrinter, items_of},
+        report::{Cell, CommandOutput, Table, gist, shortened},
+        times::{from_now, now_ms},
     },
-    client::{Answer, ListRequest},
-    queue::{JobState, QueueName},
-    wire::{ErrorGroup, ErrorsResponse},
+    session::Session,
 };
 
 const EXAMPLES: &str = "\

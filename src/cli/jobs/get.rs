@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use clap::Args;
+use quorate_client::Answer;
 use serde_json::value::RawValue;
+use state::{JobId, JobState, WaitStatus};
+use wire::{Attempt, FailedStep, GetResponse, Job, JobEdit, SavedSummary, WaitSummary};
 
 use super::watch;
 use crate::{
@@ -21,10 +24,7 @@ use crate::{
         },
         session::Session,
     },
-    client::Answer,
     config,
-    queue::{JobId, JobState, WaitStatus},
-    wire::{Attempt, FailedStep, GetResponse, Job, JobEdit, SavedSummary, WaitSummary},
 };
 
 /// The most characters shown of a payload or result, of an error, and of a value that has to fit a line or two.

@@ -1,6 +1,9 @@
 //! `queue history`: shows finished jobs.
 
 use clap::Args;
+use quorate_client::Answer;
+use state::JobState;
+use wire::{HistoryResponse, Job};
 
 use crate::{
     cli::{
@@ -13,10 +16,7 @@ use crate::{
         },
         session::Session,
     },
-    client::Answer,
     config::Format,
-    queue::JobState,
-    wire::{HistoryResponse, Job},
 };
 
 /// Show finished jobs, the latest first.

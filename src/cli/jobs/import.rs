@@ -23,12 +23,15 @@ use std::{
 
 use bytes::Bytes;
 use indicatif::ProgressBar;
+use quorate_client::{Answer, ClientError};
 use serde_json::json;
+use state::JobId;
 use tokio::{
     sync::mpsc,
     task::{JoinError, JoinHandle},
 };
 use ulid::Ulid;
+use wire::{AddBatchRequest, AddBatchResponse, AddedItem, Code, Item};
 
 use self::batches::{Batch, BatchReader};
 use crate::{
@@ -42,10 +45,7 @@ use crate::{
         output::report::{CommandOutput, Table, cannot_print, for_people, jobs, print},
         session::Session,
     },
-    client::{Answer, ClientError},
     config::Format,
-    queue::JobId,
-    wire::{AddBatchRequest, AddBatchResponse, AddedItem, Code, Item},
 };
 
 /// How many requests to prepare ahead.
@@ -347,8 +347,9 @@ impl Reading {
 
 #[cfg(test)]
 mod tests {
+    use wire::{ApiError, Code};
+
     use super::*;
-    use crate::wire::{ApiError, Code};
 
     #[test]
     fn a_refused_item_names_its_line() {

@@ -1,7 +1,10 @@
 //! `queue list`: lists jobs, oldest or newest first.
 
 use clap::Args;
+use quorate_client::{Answer, ListRequest};
 use serde_json::json;
+use state::QueueName;
+use wire::{ListForm, ListResponse};
 
 use crate::{
     cli::{
@@ -17,10 +20,7 @@ use crate::{
         },
         session::Session,
     },
-    client::{Answer, ListRequest},
     config::Format,
-    queue::QueueName,
-    wire::{ListForm, ListResponse},
 };
 
 const EXAMPLES: &str = "\

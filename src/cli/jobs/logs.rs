@@ -7,22 +7,20 @@ mod reader;
 use std::{sync::Once, time::Duration};
 
 use clap::Args;
+use quorate_client::{ClientError, is_terminal};
 use serde_json::json;
+use state::{JobId, JobState};
 use tokio::time::{Instant, sleep, timeout};
+use wire::{Code, GetResponse};
 
 use self::{printer::LogPrinter, progress::ProgressOutput, reader::LogReader};
-use crate::{
-    cli::{
-        base::{Exit, Failure},
-        output::{
-            reader::while_stdout_is_read,
-            report::{CommandOutput, Table, print_stderr, readable},
-        },
-        session::Session,
+use crate::cli::{
+    base::{Exit, Failure},
+    output::{
+        reader::while_stdout_is_read,
+        report::{CommandOutput, Table, print_stderr, readable},
     },
-    client::{ClientError, is_terminal},
-    queue::{JobId, JobState},
-    wire::{Code, GetResponse},
+    session::Session,
 };
 
 /// The pause between two reads while a job runs, and while the output of an ended attempt is arriving.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use outbox::{Database, Error, REQUEST_TIMEOUT, SCHEMA, Status};
+use wire::for_people;
 
 use crate::{
     cli::{
@@ -15,7 +16,6 @@ use crate::{
         session::{Credentials, client},
     },
     config::{ClientConfig, LogFormat, ProcessEnvironment},
-    wire::for_people,
 };
 
 const EXAMPLES: &str = "\

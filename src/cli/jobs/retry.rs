@@ -3,25 +3,23 @@
 use std::time::Duration;
 
 use clap::Args;
+use quorate_client::{Answer, ClientError};
 use serde_json::{Value, json};
+use state::{JobId, JobState, QueueName, StepName};
+use wire::{BulkDeed, Retried, RetriedJobs, RetryRequest, RetryResponse, SavedSummary};
 
 use super::bulk::{BulkOperation, JobLimitArgs};
-use crate::{
-    cli::{
-        base::{Exit, Failure},
-        input::{
-            filter::{FilterArgs, job_or_filter},
-            states,
-        },
-        output::{
-            pages::{PagePrinter, items_of, page_size},
-            report::{CommandOutput, Table, jobs, print_stderr},
-        },
-        session::Session,
+use crate::cli::{
+    base::{Exit, Failure},
+    input::{
+        filter::{FilterArgs, job_or_filter},
+        states,
     },
-    client::{Answer, ClientError},
-    queue::{JobId, JobState, QueueName, StepName},
-    wire::{BulkDeed, Retried, RetriedJobs, RetryRequest, RetryResponse, SavedSummary},
+    output::{
+        pages::{PagePrinter, items_of, page_size},
+        report::{CommandOutput, Table, jobs, print_stderr},
+    },
+    session::Session,
 };
 
 const EXAMPLES: &str = "\

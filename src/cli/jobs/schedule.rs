@@ -4,7 +4,13 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use jiff::tz::TimeZone;
+use quorate_client::Answer;
 use serde_json::json;
+use state::{QueueName, ScheduleName};
+use wire::{
+    AddRequest, MissedTimes, Overlapping, Schedule, ScheduleOperated, ScheduleResponse,
+    SchedulesResponse, SetScheduleRequest,
+};
 
 use super::add::JobArgs;
 use crate::{
@@ -21,13 +27,7 @@ use crate::{
         },
         session::Session,
     },
-    client::Answer,
     config,
-    queue::{QueueName, ScheduleName},
-    wire::{
-        AddRequest, MissedTimes, Overlapping, Schedule, ScheduleOperated, ScheduleResponse,
-        SchedulesResponse, SetScheduleRequest,
-    },
 };
 
 const EXAMPLES: &str = "\

@@ -1,16 +1,14 @@
 //! `queue send`: sends a message to a workflow.
 
 use clap::Args;
+use state::{JobId, SAVED_VALUE_BYTES_MAX, StepName};
+use wire::SendRequest;
 
-use crate::{
-    cli::{
-        base::{Exit, Failure},
-        input,
-        output::report::{CommandOutput, Table},
-        session::Session,
-    },
-    queue::{JobId, SAVED_VALUE_BYTES_MAX, StepName},
-    wire::SendRequest,
+use crate::cli::{
+    base::{Exit, Failure},
+    input,
+    output::report::{CommandOutput, Table},
+    session::Session,
 };
 
 const EXAMPLES: &str = "\

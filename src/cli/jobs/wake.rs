@@ -3,15 +3,13 @@
 use std::time::Duration;
 
 use clap::Args;
+use state::{JobId, StepName, WaitStatus};
+use wire::WakeRequest;
 
-use crate::{
-    cli::{
-        base::{Exit, Failure},
-        output::report::{CommandOutput, Table},
-        session::Session,
-    },
-    queue::{JobId, StepName, WaitStatus},
-    wire::WakeRequest,
+use crate::cli::{
+    base::{Exit, Failure},
+    output::report::{CommandOutput, Table},
+    session::Session,
 };
 
 const EXAMPLES: &str = "\

@@ -4,16 +4,14 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use serde_json::Value;
+use state::JobId;
 use tokio::time::{Instant, sleep};
+use wire::GetResponse;
 
-use crate::{
-    cli::{
-        base::Failure,
-        output::report::{print_stderr, readable, shortened, state_name},
-        session::Session,
-    },
-    queue::JobId,
-    wire::GetResponse,
+use crate::cli::{
+    base::Failure,
+    output::report::{print_stderr, readable, shortened, state_name},
+    session::Session,
 };
 
 /// The least time between two requests, because a job with many children changes all the time.

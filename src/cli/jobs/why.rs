@@ -1,16 +1,14 @@
 //! `queue why`: explains why a job isn't running.
 
 use clap::Args;
+use quorate_client::Answer;
+use state::{JobId, QueueName};
+use wire::{Reason, WhyResponse};
 
-use crate::{
-    cli::{
-        base::{Exit, Failure},
-        output::report::{Cell, CommandOutput, Table, serde_name, state_name},
-        session::Session,
-    },
-    client::Answer,
-    queue::{JobId, QueueName},
-    wire::{Reason, WhyResponse},
+use crate::cli::{
+    base::{Exit, Failure},
+    output::report::{Cell, CommandOutput, Table, serde_name, state_name},
+    session::Session,
 };
 
 /// Explain why a job, or the next job of a queue, isn't running.

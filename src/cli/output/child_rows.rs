@@ -1,13 +1,12 @@
 //! Formats the rows and counts of child jobs.
 
+use quorate_client::Answer;
+use state::JobId;
+use wire::{ChildCounts, ChildRow, ChildState, ChildrenResponse};
+
 use super::{
     pages::items_of,
     report::{Cell, CommandOutput, Table, gist},
-};
-use crate::{
-    client::Answer,
-    queue::JobId,
-    wire::{ChildCounts, ChildRow, ChildState, ChildrenResponse},
 };
 
 /// Reports a page of rows.

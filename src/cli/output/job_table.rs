@@ -1,12 +1,11 @@
 //! Formats jobs as a table, one per line, with their times and results.
 
+use state::{AttemptEnd, JobState, QueueName, WorkType};
+use wire::{Attempt, Job};
+
 use super::{
     report::{Cell, Table, gist, shortened},
     times::now_ms,
-};
-use crate::{
-    queue::{AttemptEnd, JobState, QueueName, WorkType},
-    wire::{Attempt, Job},
 };
 
 const COLUMNS: [&str; 13] = [

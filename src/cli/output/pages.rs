@@ -6,11 +6,12 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, value::RawValue};
+use wire::PAGE_MAX;
 
 use super::report::{
     CommandOutput, OutputStyle, StdoutState, cannot_print, print, print_to_reader,
 };
-use crate::{cli::base::Failure, config::Format, wire::PAGE_MAX};
+use crate::{cli::base::Failure, config::Format};
 
 /// A response that is being printed.
 #[derive(Debug)]

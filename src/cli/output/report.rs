@@ -1,18 +1,18 @@
 //! Formats the output of a command in each of the formats.
 
-pub(crate) use crate::wire::for_people;
 use std::io::{self, Write as _};
+pub(crate) use wire::for_people;
 
 use bytes::Bytes;
 use comfy_table::{
     Attribute, Cell as TableCell, Color as TableColor, ColumnConstraint, ContentArrangement,
     Table as ComfyTable, presets,
 };
+use state::JobState;
 
 use crate::{
     cli::base::{Exit, Failure},
     config::Format,
-    queue::JobState,
     worker::as_shown,
 };
 
@@ -369,7 +369,7 @@ pub(crate) fn cannot_print(error: &io::Error) -> Failure {
 
 /// `2 of 3`, or `2 (no limit)` for a job that only its age limits.
 pub(crate) fn attempt_of(attempt: u32, most: u32) -> String {
-    if most == queue::ATTEMPTS_UNLIMITED {
+    if most == state::ATTEMPTS_UNLIMITED {
         format!("{attempt} (no limit)")
     } else {
         format!("{attempt} of {most}")

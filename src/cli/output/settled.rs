@@ -1,7 +1,9 @@
 //! Formats the response of a call that ends a claim or cancels a job.
 
+use quorate_client::Answer;
+use wire::SettleResponse;
+
 use super::report::{Cell, CommandOutput, Table, serde_name};
-use crate::{client::Answer, wire::SettleResponse};
 
 /// Reports what became of the job.
 pub(crate) fn report(response: &Answer<SettleResponse>) -> CommandOutput {

@@ -1,16 +1,14 @@
 //! `queue dead-letters`: shows or changes how many failed jobs are kept.
 
 use clap::Args;
+use quorate_client::Answer;
+use state::{LIMIT_MAX, Patch};
+use wire::{DeadLettersResponse, SetDeadLettersRequest};
 
-use crate::{
-    cli::{
-        base::{Exit, Failure},
-        output::report::{CommandOutput, Table},
-        session::Session,
-    },
-    client::Answer,
-    queue::{LIMIT_MAX, Patch},
-    wire::{DeadLettersResponse, SetDeadLettersRequest},
+use crate::cli::{
+    base::{Exit, Failure},
+    output::report::{CommandOutput, Table},
+    session::Session,
 };
 
 const EXAMPLES: &str = "\

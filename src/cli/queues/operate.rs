@@ -3,18 +3,16 @@
 use std::time::Duration;
 
 use clap::Args;
+use quorate_client::Answer;
 use serde_json::json;
+use state::{PAUSE_BY_OPERATOR_MS_MAX, QueueName, ShareName};
+use wire::{QueueOperated, QueueResponse};
 
-use crate::{
-    cli::{
-        base::{Exit, Failure},
-        input,
-        output::report::{Cell, CommandOutput, Table, serde_name},
-        session::Session,
-    },
-    client::Answer,
-    queue::{PAUSE_BY_OPERATOR_MS_MAX, QueueName, ShareName},
-    wire::{QueueOperated, QueueResponse},
+use crate::cli::{
+    base::{Exit, Failure},
+    input,
+    output::report::{Cell, CommandOutput, Table, serde_name},
+    session::Session,
 };
 
 /// Pause a queue: workers get no more of its jobs, and running jobs continue.

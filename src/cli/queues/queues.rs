@@ -1,22 +1,20 @@
 //! `queue queues`: shows queues with their jobs and limits.
 
 use clap::Args;
+use quorate_client::Answer;
 use serde_json::json;
+use state::{JobState, QueueName, RATE_PERIOD_MS_DEFAULT};
+use wire::{Queue, QueueResponse, QueuesResponse};
 
-use crate::{
-    cli::{
-        base::{Exit, Failure},
-        input,
-        output::{
-            pages::{PagePrinter, items_of},
-            report::{Cell, CommandOutput, StdoutState, Table, for_people, shortened, state_name},
-            times::now_ms,
-        },
-        session::Session,
+use crate::cli::{
+    base::{Exit, Failure},
+    input,
+    output::{
+        pages::{PagePrinter, items_of},
+        report::{Cell, CommandOutput, StdoutState, Table, for_people, shortened, state_name},
+        times::now_ms,
     },
-    client::Answer,
-    queue::{JobState, QueueName, RATE_PERIOD_MS_DEFAULT},
-    wire::{Queue, QueueResponse, QueuesResponse},
+    session::Session,
 };
 
 const EXAMPLES: &str = "\

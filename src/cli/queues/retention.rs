@@ -3,17 +3,15 @@
 use std::time::Duration;
 
 use clap::Args;
+use quorate_client::Answer;
+use state::{RETENTION_MS_MAX, RETENTION_MS_MIN};
+use wire::{RetentionResponse, SetRetentionRequest};
 
-use crate::{
-    cli::{
-        base::{Exit, Failure},
-        input::{as_typed, duration_within, milliseconds},
-        output::report::{CommandOutput, Table},
-        session::Session,
-    },
-    client::Answer,
-    queue::{RETENTION_MS_MAX, RETENTION_MS_MIN},
-    wire::{RetentionResponse, SetRetentionRequest},
+use crate::cli::{
+    base::{Exit, Failure},
+    input::{as_typed, duration_within, milliseconds},
+    output::report::{CommandOutput, Table},
+    session::Session,
 };
 
 const EXAMPLES: &str = "\

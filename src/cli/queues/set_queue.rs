@@ -3,6 +3,12 @@
 use std::{fmt::Display, ops::RangeInclusive, str::FromStr};
 
 use clap::Args;
+use quorate_client::Answer;
+use state::{
+    MAX_AGE_MS_MAX, MAX_AGE_MS_MIN, MAX_ATTEMPTS_MAX, Patch, QueueName, RATE_MAX,
+    RATE_PERIOD_MS_DEFAULT, RATE_PERIOD_MS_MAX, RATE_PERIOD_MS_MIN,
+};
+use wire::{SetQueueRequest, SetQueueResponse};
 
 use super::queues;
 use crate::{
@@ -12,13 +18,7 @@ use crate::{
         output::report::{CommandOutput, Table, serde_name},
         session::Session,
     },
-    client::Answer,
     config,
-    queue::{
-        MAX_AGE_MS_MAX, MAX_AGE_MS_MIN, MAX_ATTEMPTS_MAX, Patch, QueueName, RATE_MAX,
-        RATE_PERIOD_MS_DEFAULT, RATE_PERIOD_MS_MAX, RATE_PERIOD_MS_MIN,
-    },
-    wire::{SetQueueRequest, SetQueueResponse},
 };
 
 /// The largest count that the API accepts.

@@ -1,21 +1,19 @@
 //! `queue shares`: lists the shares of a queue that are paused or at a limit.
 
 use clap::Args;
+use quorate_client::Answer;
 use serde_json::json;
+use state::{QueueName, ShareName};
+use wire::{LimitedShare, SharesResponse};
 
-use crate::{
-    cli::{
-        base::{Exit, Failure},
-        input::filter::FilterArgs,
-        output::{
-            pages::{PagePrinter, items_of},
-            report::{CommandOutput, StdoutState, Table, for_people, print_stderr, shortened},
-        },
-        session::Session,
+use crate::cli::{
+    base::{Exit, Failure},
+    input::filter::FilterArgs,
+    output::{
+        pages::{PagePrinter, items_of},
+        report::{CommandOutput, StdoutState, Table, for_people, print_stderr, shortened},
     },
-    client::Answer,
-    queue::{QueueName, ShareName},
-    wire::{LimitedShare, SharesResponse},
+    session::Session,
 };
 
 const EXAMPLES: &str = "\

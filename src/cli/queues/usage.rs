@@ -1,21 +1,17 @@
 //! `queue usage`: shows how much work was done, by queue, type or share.
 
 use clap::Args;
+use quorate_client::Answer;
+use wire::{Usage, UsageBy, UsageQuery, UsageResponse, UsageStep};
 
-use crate::{
-    cli::{
-        base::{Exit, Failure},
-        output::{
-            pages::{PagePrinter, items_of},
-            report::{
-                Cell, CommandOutput, StdoutState, Table, cannot_print, for_people, print_bytes,
-            },
-            times::{dated, now_ms},
-        },
-        session::Session,
+use crate::cli::{
+    base::{Exit, Failure},
+    output::{
+        pages::{PagePrinter, items_of},
+        report::{Cell, CommandOutput, StdoutState, Table, cannot_print, for_people, print_bytes},
+        times::{dated, now_ms},
     },
-    client::Answer,
-    wire::{Usage, UsageBy, UsageQuery, UsageResponse, UsageStep},
+    session::Session,
 };
 
 const EXAMPLES: &str = "\

@@ -9,9 +9,9 @@ use std::{
 };
 
 use mimalloc::sys::mi_option_purge_delay;
+use quorate::node::MemoryMeter;
 
 use super::SystemInterfaces;
-use crate::node::MemoryMeter;
 
 /// A machine or container with less memory than this gets neither, bytes.
 const LARGE_MEMORY_BYTES: u64 = 2 << 30;

@@ -2,6 +2,7 @@
 
 use std::{path::PathBuf, time::Duration};
 
+use quorate::http::Tls;
 use tls::ExternalCertificate;
 use tokio::{task::spawn_blocking, time::sleep};
 
@@ -11,7 +12,6 @@ use crate::{
         input::key_files::{read, unusable},
     },
     config::Config,
-    http::Tls,
 };
 
 /// How often to read the files. Their dates say too little: Kubernetes and certbot replace links.

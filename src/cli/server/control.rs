@@ -11,8 +11,13 @@ use std::{
     time::Duration,
 };
 
+use quorate::{
+    http::{FileTokens, LeaderWaitTimeout, ProcessControl, Tls},
+    node::{Problem, TlsNet},
+};
 use tls::{ClusterKey, PeerTlsConfigs};
 use tokio::sync::Notify;
+use wire::{ApiError, Code, ReloadResponse, Setting};
 
 use super::{
     certificate, credentials,
@@ -22,9 +27,6 @@ use super::{
 use crate::{
     cli::base::Failure,
     config::{CHANGEABLE, Config, ExplainedSetting, SettingsChange},
-    http::{FileTokens, LeaderWaitTimeout, ProcessControl, Tls},
-    node::{Problem, TlsNet},
-    wire::{ApiError, Code, ReloadResponse, Setting},
 };
 
 /// The controls of a running `queue serve`.

@@ -1,5 +1,6 @@
 //! A server's keys, certificates and access tokens, from the files that its settings name.
 
+use quorate::http::{FileTokens, Tls};
 use tls::{ClusterKey, PeerTlsConfigs, ServerIdentity};
 
 use crate::{
@@ -8,7 +9,6 @@ use crate::{
         input::key_files::{cluster_keys_in, read, unusable},
     },
     config::{Config, text_of},
-    http::{FileTokens, Tls},
 };
 
 /// Reads the configured cluster keys, and derives everything from them. Returns none if no file is set.

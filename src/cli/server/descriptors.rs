@@ -1,8 +1,7 @@
 //! File descriptors: each connection takes one, and a log that can't open its next segment stops the node.
 
+use quorate::http::Limits;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-
-use crate::http::Limits;
 
 /// File descriptors for connections above `max_connections`: the reserved ones, and one that waits for a slot.
 const ABOVE_LIMIT: u64 = Limits::RESERVED_CONNECTIONS as u64 + 1;

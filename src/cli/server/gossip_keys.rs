@@ -7,6 +7,8 @@ use std::{
 };
 
 use membership::Keyring;
+use quorate::node::Gossip;
+use state::{AccessControl, GossipKeys};
 use tls::ClusterKey;
 use tokio::{sync::watch, time::timeout};
 
@@ -16,8 +18,6 @@ use crate::{
         input::key_files::{keyring, unusable},
     },
     config::Config,
-    node::Gossip,
-    queue::{AccessControl, GossipKeys},
 };
 
 /// How often to try again while gossip hasn't started.

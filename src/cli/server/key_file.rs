@@ -3,6 +3,7 @@
 use std::{fs, sync::Arc, time::Duration};
 
 use membership::Keyring;
+use quorate::http::Tls;
 use tls::ClusterKey;
 use tokio::{task::spawn_blocking, time::sleep};
 
@@ -10,7 +11,6 @@ use super::control::ServerControl;
 use crate::{
     cli::base::{Failure, files::is_stream},
     config::text_of,
-    http::Tls,
 };
 
 /// How often to read the file. Its date says too little: Kubernetes replaces a link.

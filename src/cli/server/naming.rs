@@ -2,13 +2,13 @@
 
 use std::{fs, io, path::Path};
 
+use quorate::node::OpenError;
 use raft::{Disk, owner::label_of};
 
 use super::running::of_open_error;
 use crate::{
     cli::base::Failure,
     config::{DataDirSearch, ProcessEnvironment, RawConfig},
-    node::OpenError,
 };
 
 /// Sets the node's name from its directory, if the directory has one and the user gave no other. Opens and

@@ -2,6 +2,11 @@
 
 use std::{fs, io, path::PathBuf, sync::Arc, time::Duration};
 
+use quorate::{
+    http::Tls,
+    node::{Handle, Problem, ProblemCode, Severity},
+};
+use state::WallMs;
 use tokio::{task::spawn_blocking, time::sleep};
 
 use super::{certificate, control::ServerControl, credentials, gossip_keys::KeySource, key_file};
@@ -11,9 +16,6 @@ use crate::{
         input::key_files::unusable,
     },
     config::{Config, ExplainedSetting},
-    http::Tls,
-    node::{Handle, Problem, ProblemCode, Severity},
-    queue::WallMs,
 };
 
 /// How often to read the files.

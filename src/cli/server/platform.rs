@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::{
+use quorate::{
     http::Limits,
     node::{Clock, DiskMeter, MachineClock, MemoryMeter, SystemDiskMeter, SystemMemoryMeter},
 };

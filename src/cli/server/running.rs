@@ -3,6 +3,15 @@
 use std::{io, net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
 use membership::TimingProfile;
+use quorate::{
+    archive::{self, DisabledArchive, DiskArchive},
+    http::{self, Exposure, FileTokens, HttpOptions, LeaderWaitTimeout},
+    node::{
+        self, Archive, GossipOptions, Handle, Node, NodeOptions, OpenError, RaftRuntimeChoice,
+        RemedyCommand, TlsNet,
+    },
+};
+use state::GossipKeys;
 use tokio::{
     net::{TcpListener, TcpSocket, UdpSocket},
     sync::oneshot,
@@ -21,15 +30,8 @@ use super::{
     next_start::NextStartCheck,
 };
 use crate::{
-    archive::{self, DisabledArchive, DiskArchive},
     cli::base::{Exit, Failure, files},
     config::{Bootstrap, Config, DerivedConfig, GossipProfile, TimingPreset},
-    http::{self, Exposure, FileTokens, HttpOptions, LeaderWaitTimeout},
-    node::{
-        self, Archive, GossipOptions, Handle, Node, NodeOptions, OpenError, RaftRuntimeChoice,
-        RemedyCommand, TlsNet,
-    },
-    queue::GossipKeys,
 };
 
 /// How long a fresh server listens for an existing cluster before it founds one. Its voters call every second.
@@ -508,13 +510,11 @@ mod tests {
 
     use membership::Keyring;
     use raft::{LifelineTiming, Timing};
+    use state::{Cancel, Command, JobId};
     use tls::ClusterKey;
 
     use super::*;
-    use crate::{
-        config::{Audience, ConfigFile, ProcessEnvironment, RawConfig},
-        queue::{Cancel, Command, JobId},
-    };
+    use crate::config::{Audience, ConfigFile, ProcessEnvironment, RawConfig};
 
     /// An address that other machines reach is served only if the user accepted that. Accepting it changes
     /// nothing for loopback addresses.

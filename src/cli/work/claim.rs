@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
+use state::{QueueName, WorkType, WorkerId};
+use wire::{ClaimRequest, Resource, Work};
 
 use super::names::claim_name;
 use crate::{
@@ -16,8 +18,6 @@ use crate::{
         session::Session,
     },
     config::{self, ProcessEnvironment},
-    queue::{QueueName, WorkType, WorkerId},
-    wire::{ClaimRequest, Resource, Work},
 };
 
 const EXAMPLES: &str = "\

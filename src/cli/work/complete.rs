@@ -1,16 +1,14 @@
 //! `queue complete`: marks a claimed job as completed.
 
 use clap::Args;
+use wire::{CompleteRequest, RESULT_BYTES_MAX};
 
 use super::settle;
-use crate::{
-    cli::{
-        base::{Exit, Failure},
-        input,
-        output::settled,
-        session::Session,
-    },
-    wire::{CompleteRequest, RESULT_BYTES_MAX},
+use crate::cli::{
+    base::{Exit, Failure},
+    input,
+    output::settled,
+    session::Session,
 };
 
 const EXAMPLES: &str = "\

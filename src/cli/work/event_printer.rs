@@ -5,6 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use quorate_client::Lost;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{
@@ -12,7 +13,6 @@ use crate::{
         input,
         output::report::{for_people, print_stderr},
     },
-    client::Lost,
     worker::{JobHandler, Observer, WorkerEvent},
 };
 

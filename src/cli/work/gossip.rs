@@ -3,15 +3,13 @@
 use std::{io, thread};
 
 use clap::Args;
+use state::WorkerId;
 use tokio::sync::oneshot;
 
 use super::gossiping::{GossipArgs, gossip_until};
-use crate::{
-    cli::{
-        base::{Exit, Failure},
-        session::Session,
-    },
-    queue::WorkerId,
+use crate::cli::{
+    base::{Exit, Failure},
+    session::Session,
 };
 
 /// Gossip as a worker until stdin ends. Prints nothing.

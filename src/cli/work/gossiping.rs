@@ -14,6 +14,10 @@ use membership::{Keyring, TimingProfile};
 use tokio::{sync::watch, task::JoinHandle, time::sleep};
 
 use clap::Args;
+use quorate::node::{self, Gossip, MemberEnvironment, MemberOptions, MemberRole, OpenError};
+use quorate_client::{Client, ClientError};
+use state::{GOSSIP_STEP_MS, WorkerId};
+use wire::{MemberKind, MemberState, PeersResponse};
 
 use super::event_printer::EventPrinter;
 use crate::{
@@ -21,10 +25,6 @@ use crate::{
         base::{Exit, Failure},
         input::key_files::keyring,
     },
-    client::{Client, ClientError},
-    node::{self, Gossip, MemberEnvironment, MemberOptions, MemberRole, OpenError},
-    queue::{GOSSIP_STEP_MS, WorkerId},
-    wire::{MemberKind, MemberState, PeersResponse},
     worker::is_transient,
 };
 

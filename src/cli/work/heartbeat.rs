@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use clap::Args;
+use quorate_client::Answer;
+use wire::{HeartbeatItem, HeartbeatRequest, HeartbeatResponse, HeartbeatStatus, RESULT_BYTES_MAX};
 
 use super::settle;
 use crate::{
@@ -12,9 +14,7 @@ use crate::{
         output::report::{CommandOutput, Table, for_people, serde_name},
         session::Session,
     },
-    client::Answer,
     config,
-    wire::{HeartbeatItem, HeartbeatRequest, HeartbeatResponse, HeartbeatStatus, RESULT_BYTES_MAX},
 };
 
 const EXAMPLES: &str = "\

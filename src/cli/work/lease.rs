@@ -2,14 +2,11 @@
 
 use std::time::Duration;
 
+use quorate_client::Client;
 use serde_json::value::RawValue;
+use state::WorkerId;
 use tokio::time::{Instant, sleep_until};
-
-use crate::{
-    client::Client,
-    queue::WorkerId,
-    wire::{GrantedWork, HeartbeatItem, HeartbeatRequest, HeartbeatStatus},
-};
+use wire::{GrantedWork, HeartbeatItem, HeartbeatRequest, HeartbeatStatus};
 
 /// The longest time between two heartbeats, however long the lease: a cancelled command should learn of it
 /// soon.

@@ -1,8 +1,7 @@
 //! The names of workers that don't choose one.
 
+use state::WorkerId;
 use ulid::Ulid;
-
-use crate::queue::WorkerId;
 
 /// How much of the host's name becomes part of a worker's name.
 const HOST_BYTES_MAX: usize = 80;

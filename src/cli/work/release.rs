@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use wire::ReleaseRequest;
 
 use super::settle;
 use crate::{
@@ -13,7 +14,6 @@ use crate::{
         session::Session,
     },
     config,
-    wire::ReleaseRequest,
 };
 
 const EXAMPLES: &str = "\

@@ -10,12 +10,20 @@
 use std::{ffi::OsString, io, path::PathBuf, time::Duration};
 
 use clap::Args;
+use quorate_client::{
+    Answer, Client, ClientError, Options, fresh_job_id, known_hosts_variable, resolve_names,
+};
 use serde_json::{
     json,
     value::{RawValue, to_raw_value},
 };
+use state::{JobId, QueueName, WorkType, WorkerId};
 use tokio::time::{Instant, sleep, timeout};
 use ulid::Ulid;
+use wire::{
+    AddRequest, ClaimRequest, CompleteRequest, ERROR_BYTES_MAX, FailRequest, GrantedWork,
+    ReleaseRequest, RestartRequest, StartRequest, Work,
+};
 
 use super::{
     child::{self, exit_of},
@@ -29,15 +37,7 @@ use crate::{
         server::embedded::EmbeddedServer,
         session::{self, Credentials},
     },
-    client::{
-        Answer, Client, ClientError, Options, fresh_job_id, known_hosts_variable, resolve_names,
-    },
     config::{self, ClientConfig, ProcessEnvironment},
-    queue::{JobId, QueueName, WorkType, WorkerId},
-    wire::{
-        AddRequest, ClaimRequest, CompleteRequest, ERROR_BYTES_MAX, FailRequest, GrantedWork,
-        ReleaseRequest, RestartRequest, StartRequest, Work,
-    },
     worker::{
         AttemptDir, Child, Marker, OrphanReaper, STDIN_VARIABLE, Secrets, file_id, find,
         script::{AbortKind, LocalState, ScriptEnd, ScriptJob, WorkflowRun},

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use clap::Args;
+use state::{JobId, PAUSE_MS_MAX, Token};
 
 use crate::{
     cli::{base::Failure, input, session::Session},
     config::ProcessEnvironment,
-    queue::{JobId, PAUSE_MS_MAX, Token},
     worker::Secrets,
 };
 

@@ -10,10 +10,13 @@ use std::{
 };
 
 use clap::Args;
+use quorate_client::Client;
+use state::{QueueName, WorkType, WorkerId};
 use tokio::{
     sync::{mpsc, watch},
     time::timeout,
 };
+use wire::{Resource, Worker};
 
 use super::{
     child,
@@ -30,10 +33,7 @@ use crate::{
         output::report::for_people,
         session::{self, Session},
     },
-    client::Client,
     config::{self, ClientConfig, ProcessEnvironment},
-    queue::{QueueName, WorkType, WorkerId},
-    wire::{Resource, Worker},
     worker::{
         CommandWorker, JobHandler, OrphanReaper, Secrets, ShutdownMode, WorkerError, WorkerOptions,
         find,

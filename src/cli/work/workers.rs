@@ -3,24 +3,22 @@
 use std::time::Duration;
 
 use clap::Args;
+use quorate_client::Answer;
 use serde_json::json;
+use state::{QueueName, WorkerId};
 use tokio::time::timeout;
+use wire::{Worker, WorkerOperated, WorkerResponse, WorkersResponse};
 
-use crate::{
-    cli::{
-        base::{Exit, Failure},
-        output::{
-            pages::{PagePrinter, items_of},
-            report::{
-                Cell, CommandOutput, StdoutState, Table, for_people, print_stderr, serde_name,
-                shortened,
-            },
+use crate::cli::{
+    base::{Exit, Failure},
+    output::{
+        pages::{PagePrinter, items_of},
+        report::{
+            Cell, CommandOutput, StdoutState, Table, for_people, print_stderr, serde_name,
+            shortened,
         },
-        session::Session,
     },
-    client::Answer,
-    queue::{QueueName, WorkerId},
-    wire::{Worker, WorkerOperated, WorkerResponse, WorkersResponse},
+    session::Session,
 };
 
 const NOTES: &str = "\

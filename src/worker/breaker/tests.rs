@@ -2,9 +2,10 @@ use std::collections::{BTreeSet, VecDeque};
 
 use rand::{SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
 use serde_json::json;
+use state::ATTEMPTS_UNLIMITED;
 
 use super::*;
-use crate::{queue::ATTEMPTS_UNLIMITED, worker::result::ScanResult};
+use crate::worker::result::ScanResult;
 
 const TICK: Duration = Duration::from_millis(50);
 const SECOND: Duration = Duration::from_secs(1);

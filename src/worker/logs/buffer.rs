@@ -2,15 +2,13 @@
 
 use std::{collections::VecDeque, time::Duration};
 
+use state::{JobId, Token};
 use tokio::time::Instant;
+use wire::LogItem;
 
-use crate::{
-    queue::{JobId, Token},
-    wire::LogItem,
-    worker::{
-        secrets::{Secrets, StreamMasker},
-        terminal::PlainText,
-    },
+use crate::worker::{
+    secrets::{Secrets, StreamMasker},
+    terminal::PlainText,
 };
 
 /// The most unsent output, bytes. Older output is lost, and readers see a gap.

@@ -4,12 +4,10 @@ use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use state::{OutcomeKind, StepName};
 
 use super::proceed::RunPath;
-use crate::{
-    queue::{OutcomeKind, StepName},
-    worker::secrets::Secrets,
-};
+use crate::worker::secrets::Secrets;
 
 /// Identifies a step or a wait in its job.
 pub type CallName = (OutcomeKind, StepName);

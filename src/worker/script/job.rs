@@ -2,18 +2,16 @@
 
 use std::time::Duration;
 
+use quorate_client::{Answer, Client, ClientError};
 use serde_json::{Value, value::RawValue};
+use state::{JobId, StepName, Token};
 use tokio::time::{Instant, sleep};
+use wire::{
+    Code, SaveRequest, SaveResponse, SaveTarget, SavedError, SavedQuery, SavedResponse,
+    StartRequest, WaitRequest,
+};
 
 use super::local::{Entry, LocalState};
-use crate::{
-    client::{Answer, Client, ClientError},
-    queue::{JobId, StepName, Token},
-    wire::{
-        Code, SaveRequest, SaveResponse, SaveTarget, SavedError, SavedQuery, SavedResponse,
-        StartRequest, WaitRequest,
-    },
-};
 
 /// How long a call is retried. The worker stops the script when the lease ends, so this is for scripts whose worker was killed.
 const RETRY_TIMEOUT: Duration = Duration::from_mins(10);

@@ -14,14 +14,12 @@ use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use serde_json::{Deserializer, value::RawValue};
 use sha2::{Digest as _, Sha256};
+use state::{OutcomeKind, StepName};
 use tokio::time::sleep;
+use wire::SavedError;
 
 use super::calls::{Abort, CallName, WorkflowCalls};
-use crate::{
-    queue::{OutcomeKind, StepName},
-    wire::SavedError,
-    worker::attempt_dir::{AttemptDir, Marker},
-};
+use crate::worker::attempt_dir::{AttemptDir, Marker};
 
 /// How often a process checks the files while it waits for another process.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(10);

@@ -1,13 +1,11 @@
 //! The request that asks whether a run keeps to the path of its job's earlier runs.
 
+use quorate_client::ClientError;
 use serde::{Deserialize, Serialize};
+use state::StepName;
+use wire::{ProceedRequest, ProceedResponse};
 
 use super::{calls::CallName, job::ScriptJob};
-use crate::{
-    client::ClientError,
-    queue::StepName,
-    wire::{ProceedRequest, ProceedResponse},
-};
 
 /// What a run tells the servers about its path.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,19 +8,17 @@ use std::{
 
 use serde::de::IgnoredAny;
 use serde_json::Deserializer;
+use state::SAVED_VALUE_BYTES_MAX;
 use tokio::{io::AsyncReadExt as _, net::unix::pipe::Receiver, process::Command, time::timeout};
 
 use super::job::ScriptJob;
-use crate::{
-    queue::SAVED_VALUE_BYTES_MAX,
-    worker::{
-        attempt_dir::AttemptDir,
-        output::{Inspector as _, StdoutCapture, end_of},
-        result::ScanResult,
-        secrets::Secrets,
-        stdio::OUTPUT_TIMEOUT,
-        terminal::OutputTail,
-    },
+use crate::worker::{
+    attempt_dir::AttemptDir,
+    output::{Inspector as _, StdoutCapture, end_of},
+    result::ScanResult,
+    secrets::Secrets,
+    stdio::OUTPUT_TIMEOUT,
+    terminal::OutputTail,
 };
 
 /// How much of a log is saved, bytes. It also fits a step's error, beside the exit code.

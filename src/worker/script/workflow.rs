@@ -2,7 +2,10 @@
 
 use std::{io, mem, process::ExitStatus, time::Duration};
 
+use quorate_client::ClientError;
+use state::OutcomeKind;
 use tokio::time::{Instant, sleep};
+use wire::{GrantedWork, ProceedStatus, SavedResponse};
 
 use super::{
     calls::{Abort, AbortKind, CallName, Reliance, WorkflowCalls},
@@ -10,15 +13,10 @@ use super::{
     local::POLL_INTERVAL,
     proceed::{NextCall, RunPath},
 };
-use crate::{
-    client::ClientError,
-    queue::OutcomeKind,
-    wire::{GrantedWork, ProceedStatus, SavedResponse},
-    worker::{
-        attempt_dir::Marker,
-        child::{Child, was_killed},
-        settlement::{ScriptFailure, Settlement},
-    },
+use crate::worker::{
+    attempt_dir::Marker,
+    child::{Child, was_killed},
+    settlement::{ScriptFailure, Settlement},
 };
 
 /// How long a job is held back if this worker can't run it as a workflow.

@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
+use wire::percent_decoded;
+
 use super::json::scalar_bytes;
-use crate::wire::percent_decoded;
 
 /// A shorter value would often match ordinary output, bytes.
 const VALUE_BYTES_MIN: usize = 6;

@@ -49,7 +49,7 @@ remedies!(ProblemCode {
     ProblemCode::Stalled | ProblemCode::LeadersLost => "the disk, the network or the machine needs a repair";
     ProblemCode::LogOutdated => "the servers must be upgraded, or the settings edited; tests/released does that";
     ProblemCode::LogUnverified => "the disk must be checked, and the server restarted";
-    ProblemCode::WorkflowsStopped => "the code must be rolled back, or list its changes; tests/http does that";
+    ProblemCode::WorkflowsStopped => "the code must be rolled back, or list its changes; crates/server/tests/http does that";
     ProblemCode::DiskFilling => "the queue needs more workers, or the disk more space";
     ProblemCode::Overloaded => "the machine needs more CPU, or the producers a change";
     ProblemCode::ClockOff => "the machine's clock must be set";

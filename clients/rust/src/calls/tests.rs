@@ -14,8 +14,8 @@ use tokio::{
 use super::*;
 use crate::{
     ListRequest,
-    queue::{QueueName, Token, WorkType, WorkerId},
     scripted::{Reply, Server, client_of, refuse},
+    wire::queue::{QueueName, Token, WorkType, WorkerId},
     wire::{ApiError, Code},
 };
 

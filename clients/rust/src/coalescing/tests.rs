@@ -6,8 +6,8 @@ use tokio::time::timeout;
 use super::*;
 use crate::{
     batches::IN_FLIGHT,
-    queue::{JobId, WorkerId},
     scripted::{Reply, Server, client_of, refuse},
+    wire::queue::{JobId, WorkerId},
     wire::{ApiError, Code},
 };
 
@@ -193,7 +193,7 @@ async fn completions_at_the_same_time_share_a_claim() {
     let (server, client) = scripted(vec![Reply::Json(response)]).await;
     let end = |id: &str, queues: Vec<_>| {
         let work_id = JobId::parse(id).unwrap();
-        let token = queue::Token(1);
+        let token = wire::queue::Token(1);
         let request = CompleteRequest::new(work_id, token);
         client.complete_and_claim(request, ClaimRequest { queues, ..claim(9) })
     };

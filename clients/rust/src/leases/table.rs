@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use super::{Lease, Lost};
 use crate::{
     calls::milliseconds,
-    queue::{JobId, Token},
+    wire::queue::{JobId, Token},
     wire::{
         BATCH_ITEMS_MAX, GrantedWork, HeartbeatItem, HeartbeatResponse, HeartbeatResult,
         HeartbeatStatus,
@@ -257,8 +257,9 @@ impl LeaseTable {
 
 #[cfg(test)]
 mod tests {
+    use wire::queue::{QueueName, Rev, WorkType};
+
     use super::*;
-    use crate::queue::{QueueName, Rev, WorkType};
 
     const NOW: Duration = Duration::from_hours(1);
 

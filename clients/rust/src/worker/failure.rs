@@ -4,7 +4,7 @@ use std::{any::Any, error::Error, fmt, iter, time::Duration};
 
 use crate::{
     calls::milliseconds,
-    queue::{PAUSE_MS_MAX, StepName},
+    wire::queue::{PAUSE_MS_MAX, StepName},
 };
 
 /// The reason why an attempt failed, and whether the job is retried. `?` converts any error to a `Failure`, after which

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::Claimed;
 use crate::{
     ClientError,
-    queue::{JobId, Token},
+    wire::queue::{JobId, Token},
 };
 
 tokio::task_local! {

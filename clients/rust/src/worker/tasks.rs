@@ -14,7 +14,7 @@ use serde_json::{Value, value::RawValue};
 use super::{Claimed, Failure, Worker, shutdown_signals, workflow::parse_changed};
 use crate::{
     ClientError, Task,
-    queue::{QueueName, StepName, WorkType},
+    wire::queue::{QueueName, StepName, WorkType},
     wire::{CLAIM_NAMES_MAX, Code, to_json},
 };
 

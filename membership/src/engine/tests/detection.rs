@@ -240,7 +240,7 @@ fn a_quiet_cluster_is_quiet() {
 }
 
 /// Prints how long a death stays unnoticed, by the number of members and the loss: the table in
-/// `DESIGN.md`. Run it with `cargo test -p membership curve -- --ignored --nocapture`. Time is virtual, so
+/// `DESIGN.md`. Run it with `cargo test -p quorate-membership curve -- --ignored --nocapture`. Time is virtual, so
 /// the rows are the same on every machine.
 #[test]
 #[ignore = "benchmark"]

@@ -2,19 +2,16 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use quorate::{
-    node::Consistency,
-    queue::{
-        Action, ArchivedJob, AuditRecord, BulkAction, BulkCommand, ChangeJob, Conditions,
-        CreateToken, EraseArchived, Filter, JOBS_AT_ONCE, JobChange, JobId, JobNumber, JobState,
-        MissedRunPolicy, OverlapPolicy, Permission, QueueName, Recurrence, ScheduleName, Scope,
-        SecretHash, SetDeadLetterLimits, SetQueue, SetRetention, SetSchedule, State, TokenName,
-        WallMs,
-    },
-    wire::PAYLOAD_BYTES_MAX,
-};
+use quorate::node::Consistency;
 use rand::RngExt;
+use state::{
+    Action, ArchivedJob, AuditRecord, BulkAction, BulkCommand, ChangeJob, Conditions, CreateToken,
+    EraseArchived, Filter, JOBS_AT_ONCE, JobChange, JobId, JobNumber, JobState, MissedRunPolicy,
+    OverlapPolicy, Permission, QueueName, Recurrence, ScheduleName, Scope, SecretHash,
+    SetDeadLetterLimits, SetQueue, SetRetention, SetSchedule, State, TokenName, WallMs,
+};
 use tokio::time;
+use wire::PAYLOAD_BYTES_MAX;
 
 use super::{TextLengthMode, payload};
 use crate::{

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use quorate::queue::JobId;
+use state::JobId;
 
 /// How long the cluster is left in peace between two rounds.
 const CALM: Duration = Duration::from_secs(9);

@@ -2,16 +2,13 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use quorate::{
-    queue::{
-        Claim, ClaimedJob, Command, CommandReply, Complete, CompleteWithConditions, Conditions,
-        Fail, Heartbeat, HeartbeatItem, LeaseRef, Outcome, QueueName, Release, RequestId, Retry,
-        Version,
-    },
-    wire::{ERROR_BYTES_MAX, RESULT_BYTES_MAX},
-};
 use rand::RngExt;
+use state::{
+    Claim, ClaimedJob, Command, CommandReply, Complete, CompleteWithConditions, Conditions, Fail,
+    Heartbeat, HeartbeatItem, LeaseRef, Outcome, QueueName, Release, RequestId, Retry, Version,
+};
 use tokio::time;
+use wire::{ERROR_BYTES_MAX, RESULT_BYTES_MAX};
 
 use super::{FILLED, KEPT, TextLengthMode};
 use crate::{

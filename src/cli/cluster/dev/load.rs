@@ -6,17 +6,15 @@ use std::{
     time::Duration,
 };
 
+use quorate_client::{Answer, Client, ClientError, fresh_job_id, fresh_request_id};
+use state::{QueueName, WorkerId};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
+use wire::{self, AddRequest, ClaimRequest, CompleteRequest};
 
-use crate::{
-    cli::{
-        base::Failure,
-        session::{Credentials, client},
-    },
-    client::{Answer, Client, ClientError, fresh_job_id, fresh_request_id},
-    queue::{QueueName, WorkerId},
-    wire::{self, AddRequest, ClaimRequest, CompleteRequest},
+use crate::cli::{
+    base::Failure,
+    session::{Credentials, client},
 };
 
 /// How many jobs run at once.

@@ -1,15 +1,14 @@
 //! Renders the screen of `queue dev` as text. Does nothing else.
 
+use wire::{LeaderChange, NodeStatus};
+
 use super::load::LoadStats;
-use crate::{
-    cli::{
-        cluster::local_cluster::ProcessState,
-        output::{
-            report::{for_people, state_name},
-            screen::Colorizer,
-        },
+use crate::cli::{
+    cluster::local_cluster::ProcessState,
+    output::{
+        report::{for_people, state_name},
+        screen::Colorizer,
     },
-    wire::{LeaderChange, NodeStatus},
 };
 
 /// How many job states fit on one line.

@@ -6,17 +6,16 @@ use std::{
     time::{Duration, Instant},
 };
 
+use quorate_client::{Client, ClientError, Options};
+use wire::{AccessToken, ApiError, Check, MemberState, PeerMember};
+
 use super::{
     cluster::{ClusterHosts, DIAL_TIMEOUT, PeerPortProbeResult},
     files::SERVICE,
 };
-use crate::{
-    cli::{
-        base::{Exit, Failure},
-        session::{Credentials, client},
-    },
-    client::{Client, ClientError, Options},
-    wire::{AccessToken, ApiError, Check, MemberState, PeerMember},
+use crate::cli::{
+    base::{Exit, Failure},
+    session::{Credentials, client},
 };
 
 /// How long to wait for the cluster when all servers respond.

@@ -2,15 +2,14 @@
 
 use std::{cmp::Reverse, iter};
 
-use crate::{
-    cli::output::{
-        report::{for_people, gist, readable, shortened},
-        screen::Colorizer,
-        times::from_now,
-    },
-    client::Answer,
-    queue::{JobState, QueueName},
-    wire::{ErrorGroup, NodeStatus, Problem, QueueStatus, Rates, RatesResponse},
+use quorate_client::Answer;
+use state::{JobState, QueueName};
+use wire::{ErrorGroup, NodeStatus, Problem, QueueStatus, Rates, RatesResponse};
+
+use crate::cli::output::{
+    report::{for_people, gist, readable, shortened},
+    screen::Colorizer,
+    times::from_now,
 };
 
 /// How many problems are shown with their remedies.

@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, value::RawValue};
+use wire::{
+    AddRequest,
+    job_fields::{Allowed, JOB_FIELDS, JobField, Wanted},
+};
 
 use super::{
     error::visible,
     parsed_job::{IF_DATA, job_with_payload},
     rows::Row,
     types::{ColumnType, TypeSurvey},
-};
-use crate::wire::{
-    AddRequest,
-    job_fields::{Allowed, JOB_FIELDS, JobField, Wanted},
 };
 
 /// The names of the column with the whole payload.

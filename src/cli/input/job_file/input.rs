@@ -10,12 +10,10 @@ use std::{
 
 use indicatif::ProgressBar;
 use ulid::Ulid;
+use wire::BATCH_ITEMS_MAX;
 
 use super::{error::ImportError, parsed_job::JOB_BYTES_MAX};
-use crate::{
-    cli::{base::Failure, input::decoded::text_reader, output::report::print_stderr},
-    wire::BATCH_ITEMS_MAX,
-};
+use crate::cli::{base::Failure, input::decoded::text_reader, output::report::print_stderr};
 
 pub(super) type Text = Box<dyn BufRead + Send>;
 

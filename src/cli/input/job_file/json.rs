@@ -4,15 +4,15 @@ use std::io::BufRead;
 
 use serde::{Deserialize as _, de::IgnoredAny};
 use serde_json::Map;
+use wire::{
+    AddRequest,
+    job_fields::{Allowed, JobField},
+};
 
 use super::{
     error::ImportError,
     options::FileOptions,
     parsed_job::{IF_DATA, JOB_BYTES_MAX, ParsedJob, job_with_payload},
-};
-use crate::wire::{
-    AddRequest,
-    job_fields::{Allowed, JobField},
 };
 
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();

@@ -1,6 +1,6 @@
 //! A job as it was found in a file.
 
-use crate::wire::{AddRequest, ApiError, PAYLOAD_BYTES_MAX};
+use wire::{AddRequest, ApiError, PAYLOAD_BYTES_MAX};
 
 /// The longest text of one job: the largest payload, and space for all other fields.
 pub(super) const JOB_BYTES_MAX: usize = PAYLOAD_BYTES_MAX + (512 << 10);

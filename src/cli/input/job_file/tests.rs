@@ -346,7 +346,7 @@ fn a_field_that_no_column_can_set_is_referred_to_json() {
 
 #[test]
 fn every_field_of_a_job_is_a_column() {
-    use crate::wire::job_fields::{Allowed, JobField};
+    use wire::job_fields::{Allowed, JobField};
 
     let schema = schemars::schema_for!(wire::AddRequest);
     let fields = schema.get("properties").and_then(serde_json::Value::as_object).unwrap();

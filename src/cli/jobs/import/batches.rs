@@ -2,13 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use crate::{
-    cli::input::{
-        job_defaults::JobDefaults,
-        job_file::{ImportError, JobReader, ParsedJob, REQUEST_BYTES},
-    },
-    queue::{JobId, OnDuplicate},
-    wire::{AddRequest, BATCH_DEPENDENCIES_MAX, BATCH_ITEMS_MAX},
+use state::{JobId, OnDuplicate};
+use wire::{AddRequest, BATCH_DEPENDENCIES_MAX, BATCH_ITEMS_MAX};
+
+use crate::cli::input::{
+    job_defaults::JobDefaults,
+    job_file::{ImportError, JobReader, ParsedJob, REQUEST_BYTES},
 };
 
 /// The most bytes of job texts in a batch: half the limit of a request, so that the added ids always fit.

@@ -134,8 +134,10 @@ fn check_ids(mut named: Vec<NamedJob>) -> Result<(), ImportError> {
 
 #[cfg(test)]
 mod tests {
+    use wire::AddRequest;
+
     use super::*;
-    use crate::{cli::input::job_file::tests::jobs_in, wire::AddRequest};
+    use crate::cli::input::job_file::tests::jobs_in;
 
     #[test]
     fn an_id_may_repeat_only_with_the_same_job() {

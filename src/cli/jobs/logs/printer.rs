@@ -1,5 +1,8 @@
 //! Prints a job's output without control characters, or collects it for JSON.
 
+use state::Token;
+use wire::{LogAttempt, LogGap};
+
 use crate::{
     cli::{
         base::Failure,
@@ -7,8 +10,6 @@ use crate::{
             StdoutState, cannot_print, print_stderr, print_to_reader, readable, serde_name,
         },
     },
-    queue::Token,
-    wire::{LogAttempt, LogGap},
     worker::PlainText,
 };
 

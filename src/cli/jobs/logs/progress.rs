@@ -1,13 +1,11 @@
 //! The output of a job without stored logs: the last lines that its worker left in `progress`, and its error.
 
+use quorate_client::is_terminal;
 use serde_json::Value;
+use state::JobState;
+use wire::Job;
 
-use crate::{
-    cli::output::report::{gist, readable},
-    client::is_terminal,
-    queue::JobState,
-    wire::Job,
-};
+use crate::cli::output::report::{gist, readable};
 
 pub(super) struct ProgressOutput {
     tail: Option<usize>,

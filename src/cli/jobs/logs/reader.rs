@@ -6,15 +6,13 @@ use std::{
     time::Duration,
 };
 
+use quorate_client::{Client, ClientError, is_terminal};
+use state::{JobId, JobState, Token};
 use tokio::time::Instant;
+use wire::{LogAttempt, LogGap, LogPiece, LogPosition, LogsQuery, LogsResponse};
 
 use super::{ARRIVAL_INTERVAL, LogsArgs, outlasting_outages, printer::LogPrinter};
-use crate::{
-    cli::base::Failure,
-    client::{Client, ClientError, is_terminal},
-    queue::{JobId, JobState, Token},
-    wire::{LogAttempt, LogGap, LogPiece, LogPosition, LogsQuery, LogsResponse},
-};
+use crate::cli::base::Failure;
 
 /// How long a gap may still be filled: workers send the newest output first, and a server may be restarting.
 const GAP_TIMEOUT: Duration = Duration::from_secs(3);

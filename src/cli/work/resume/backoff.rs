@@ -11,6 +11,7 @@ use rustix::{
     io::ioctl_fionread,
 };
 use tokio::time::{Instant, sleep};
+use wire::SavedError;
 
 use super::{
     job::CurrentJob,
@@ -18,7 +19,6 @@ use super::{
 };
 use crate::{
     cli::base::{Exit, Failure},
-    wire::SavedError,
     worker::{
         Marker,
         script::{CallName, LockedFile, PAUSE, POLL_INTERVAL, StdoutUse},

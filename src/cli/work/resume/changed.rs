@@ -1,6 +1,7 @@
 //! `queue changed`: names the steps that a deploy has added, removed or renamed.
 
 use clap::Args;
+use state::{CHANGED_NAMES_MAX, StepName};
 
 use super::job::CurrentJob;
 use crate::{
@@ -9,7 +10,6 @@ use crate::{
         session::Session,
     },
     config::ProcessEnvironment,
-    queue::{CHANGED_NAMES_MAX, StepName},
 };
 
 const EXAMPLES: &str = "\

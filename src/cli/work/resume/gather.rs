@@ -3,7 +3,11 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
+use quorate::node::RemedyCommand;
+use quorate_client::ClientError;
+use state::{OutcomeKind, QueueName, StepName, WaitStatus};
 use tokio::time::sleep;
+use wire::{ChildState, ChildrenQuery, ChildrenValue, Code, PAGE_MAX};
 
 use super::{
     job::CurrentJob,
@@ -26,11 +30,7 @@ use crate::{
         },
         session::Session,
     },
-    client::ClientError,
     config::{Format, ProcessEnvironment},
-    node::RemedyCommand,
-    queue::{OutcomeKind, QueueName, StepName, WaitStatus},
-    wire::{ChildState, ChildrenQuery, ChildrenValue, Code, PAGE_MAX},
     worker::{
         Marker,
         script::{CallOutcome, PAUSE, is_full},

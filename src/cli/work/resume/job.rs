@@ -2,7 +2,10 @@
 
 use std::{ops::Deref, time::Duration};
 
+use quorate_client::ClientError;
+use state::{JobId, OutcomeKind, SAVED_VALUE_BYTES_MAX, Token};
 use tokio::time::sleep;
+use wire::{Code, FailRequest, ReleaseRequest, SavedResponse};
 
 use super::{
     idle::until_script_is_idle,
@@ -15,10 +18,7 @@ use crate::{
         output::report::{print_stderr, serde_name},
         session::Session,
     },
-    client::ClientError,
     config::ProcessEnvironment,
-    queue::{JobId, OutcomeKind, SAVED_VALUE_BYTES_MAX, Token},
-    wire::{Code, FailRequest, ReleaseRequest, SavedResponse},
     worker::{
         AttemptDir, Marker,
         script::{

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use wire::ProceedStatus;
 
 use super::{
     idle::until_script_is_idle,
@@ -14,7 +15,6 @@ use super::{
 };
 use crate::{
     cli::base::Failure,
-    wire::ProceedStatus,
     worker::{
         Marker,
         script::{CallName, LockedFile, NextCall, PAUSE, POLL_INTERVAL, RunPath},

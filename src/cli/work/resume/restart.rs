@@ -1,6 +1,7 @@
 //! `queue continue-as-new`: restarts a workflow without its saved steps.
 
 use clap::Args;
+use state::SAVED_VALUE_BYTES_MAX;
 
 use super::{idle::until_script_is_idle, job::CurrentJob, stop::stopped};
 use crate::{
@@ -10,7 +11,6 @@ use crate::{
         session::Session,
     },
     config::ProcessEnvironment,
-    queue::SAVED_VALUE_BYTES_MAX,
 };
 
 const EXAMPLES: &str = "\

@@ -11,7 +11,9 @@ use clap::Args;
 use data_encoding::BASE64;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
+use state::{MAX_ATTEMPTS_MAX, OutcomeKind, SAVED_VALUE_BYTES_MAX, StepName};
 use tokio::time::sleep;
+use wire::{SavedError, SavedResponse};
 
 use super::{
     backoff::{Backoff, unread_input},
@@ -27,8 +29,6 @@ use crate::{
         work::child::{cannot_start, exit_of, exit_of_missing},
     },
     config::ProcessEnvironment,
-    queue::{MAX_ATTEMPTS_MAX, OutcomeKind, SAVED_VALUE_BYTES_MAX, StepName},
-    wire::{SavedError, SavedResponse},
     worker::{
         Marker, STDIN_VARIABLE, STDOUT_VARIABLE, file_id, find,
         script::{

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use rustix::process::{Signal, getpgrp, getpid, kill_current_process_group, test_kill_process};
+use state::Token;
 use tokio::{
     signal::unix::{SignalKind, signal},
     time::{Instant, sleep},
@@ -14,7 +15,6 @@ use crate::{
         output::report::print_stderr,
     },
     config::ProcessEnvironment,
-    queue::Token,
     worker::{
         AttemptDir, Marker,
         script::{Abort, AbortKind, LocalState, PAUSE},

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::value::RawValue;
+use state::{OutcomeKind, StepName, WAIT_TIMEOUT_MS_MAX, WaitStatus};
 use tokio::time::{Instant, sleep};
+use wire::{SavedWait, TOPICS_MAX, WaitRequest};
 
 use super::{
     job::CurrentJob,
@@ -18,8 +20,6 @@ use crate::{
         session::Session,
     },
     config::ProcessEnvironment,
-    queue::{OutcomeKind, StepName, WAIT_TIMEOUT_MS_MAX, WaitStatus},
-    wire::{SavedWait, TOPICS_MAX, WaitRequest},
     worker::{
         Marker,
         script::{CallName, CallOutcome, Entry, NextCall, PAUSE},

@@ -21,8 +21,8 @@ use super::{
 };
 use crate::{
     Claimed, Failure, StepError,
-    queue::{OutcomeKind, StepName},
     wire::SavedResponse,
+    wire::queue::{OutcomeKind, StepName},
 };
 
 const MARKER_PREFIX: &str = "quorate: dropped ";

@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     Claimed, Failure, StepError, Task,
-    queue::{CHILDREN_MAX, OutcomeKind, StepName},
+    wire::queue::{CHILDREN_MAX, OutcomeKind, StepName},
     wire::{
         AddChildrenRequest, AddRequest, BATCH_ITEMS_MAX, ChildCounts, ChildRow, ChildState,
         ChildrenQuery, ChildrenValue, PAGE_MAX,

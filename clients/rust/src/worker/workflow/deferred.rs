@@ -12,8 +12,8 @@ use super::{
 };
 use crate::{
     Claimed, Failure,
-    queue::{OutcomeKind, SAVED_VALUE_BYTES_MAX},
     wire::StepValue,
+    wire::queue::{OutcomeKind, SAVED_VALUE_BYTES_MAX},
     worker::resume::CURRENT_JOB,
 };
 

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use super::run::{CallRecord, Key, RunState};
 use crate::{
     Claimed,
-    queue::{OutcomeKind, StepName},
+    wire::queue::{OutcomeKind, StepName},
 };
 
 /// How long an outcome waits for an earlier one while nothing happens. The function may not have called the earlier one, because a

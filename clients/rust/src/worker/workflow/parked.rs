@@ -14,7 +14,7 @@ use tokio::{
 };
 
 use super::{run::RunState, turn::after};
-use crate::{Claimed, queue::OutcomeKind};
+use crate::{Claimed, wire::queue::OutcomeKind};
 
 /// How often a step is checked. A step that is polled shows that several times in between.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     Claimed, Failure,
-    queue::{CHANGED_NAMES_MAX, OutcomeKind, StepName},
+    wire::queue::{CHANGED_NAMES_MAX, OutcomeKind, StepName},
     wire::{ProceedRequest, ProceedStatus, SavedResponse},
 };
 

@@ -23,8 +23,8 @@ use super::{
 };
 use crate::{
     Claimed, Failure,
-    queue::{OutcomeKind, StepName},
     wire::SavedResponse,
+    wire::queue::{OutcomeKind, StepName},
     worker::failure::Pauses,
 };
 

@@ -20,7 +20,7 @@ use super::{
 use crate::{
     Claimed, Failure, StepError,
     calls::milliseconds,
-    queue::{MAX_ATTEMPTS_MAX, OutcomeKind, WAIT_TIMEOUT_MS_MAX},
+    wire::queue::{MAX_ATTEMPTS_MAX, OutcomeKind, WAIT_TIMEOUT_MS_MAX},
     wire::{STEP_ERROR_BYTES_MAX, SavedError, to_json},
     worker::failure::Pauses,
 };

@@ -20,7 +20,7 @@ use super::{
 use crate::{
     Answer, Claimed, Client, ClientError, Failure,
     calls::milliseconds,
-    queue::{OutcomeKind, StepName, WAIT_TIMEOUT_MS_MAX},
+    wire::queue::{OutcomeKind, StepName, WAIT_TIMEOUT_MS_MAX},
     wire::{
         Code, ReleaseRequest, SaveRequest, SaveTarget, SavedError, SavedQuery, SavedResponse,
         StartRequest, StepValue, WaitRequest,

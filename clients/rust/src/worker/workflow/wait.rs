@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     Claimed, ClientError, Failure, StepError,
-    queue::{OutcomeKind, StepName, WaitStatus},
+    wire::queue::{OutcomeKind, StepName, WaitStatus},
     wire::{RestartRequest, SaveRequest, SaveTarget, SavedResponse, WaitRequest, WaitResponse},
 };
 

@@ -1,0 +1,226 @@
+//! Calls of workers that hold jobs: `POST /work/start`, `/work/heartbeat`, `/work/complete`,
+//! `/work/complete_batch`, `/work/fail`, `/work/release`.
+
+use std::{mem, time::Duration};
+
+use state::{AttemptMark, Command, Heartbeat, JobId, LeaseRef, Outcome, Retry, State, Version};
+use wire::{
+    AndClaim, AndNext, ApiError, ClaimKind, ClaimRequest, CompleteBatchRequest,
+    CompleteBatchResponse, CompleteRequest, Done, FailRequest, HeartbeatRequest, HeartbeatResponse,
+    HeartbeatStatus, Item, ReleaseRequest, SettleResponse, StartRequest,
+};
+
+use super::claims;
+use crate::{
+    http::{
+        call::Call,
+        convert::{JobHint, command, present},
+        reply::{Failure, Reply, SingleOrBatch, accepted},
+    },
+    node::{Consistency, LeaseWatch},
+};
+
+pub(super) async fn start(mut call: Call) -> Result<Reply, Failure> {
+    let start = StartRequest::parse(&call.body_alone()?)?;
+    let holding = LeaseRef { job: start.work_id.clone(), token: start.token };
+    let command = match start.unsaved {
+        Some(is_unsaved) => Command::MarkAttempt(holding, AttemptMark::Unsaved(is_unsaved)),
+        None => Command::Start(holding),
+    };
+    call.settle(start.work_id, command).await
+}
+
+pub(super) async fn heartbeat(mut call: Call) -> Result<Reply, Failure> {
+    let mut request = HeartbeatRequest::parse(&call.body_alone()?)?;
+    request.node_id = request.node_id.map(|name| call.worker(name));
+    let wait = request.wait_ms.map(Duration::from_millis);
+    let waiting = request.node_id.clone().filter(|_| wait.is_some_and(|wait| !wait.is_zero()));
+    let heartbeat = command::heartbeat(request);
+    let Some(worker) = waiting else {
+        let mut body = beat(&call, heartbeat).await?;
+        body.lost = wait.map(|_| Vec::new());
+        return Ok(Reply::ok(&body).at(body.rev));
+    };
+    let _slot = call.server.wait_limits.heartbeats.take(&call.caller)?;
+    // The watch starts before the leases are extended, so that no lost job is missed in between.
+    let ended_by = call.activity.mark_vital();
+    let watch = call.server.handle.watch_leases(&worker, ended_by)?;
+    let answered = beat_and_wait(&call, heartbeat, &watch, wait.unwrap_or_default()).await;
+    // The request got a response, even if it is an error, so the worker doesn't count as gone.
+    watch.end();
+    answered
+}
+
+async fn beat_and_wait(
+    call: &Call,
+    heartbeat: Heartbeat,
+    watch: &LeaseWatch,
+    wait: Duration,
+) -> Result<Reply, Failure> {
+    let mut body = beat(call, heartbeat).await?;
+    let are_extended = body.items.iter().all(|item| item.status == HeartbeatStatus::Extended);
+    let news = if are_extended { watch.news(wait).await } else { watch.seen() };
+    body.lost = Some(news.lost.into_iter().map(present::beaten).collect());
+    // This replica may be behind the leader, which has already extended the leases. Then the
+    // leader's response is newer.
+    if news.rev >= body.rev {
+        (body.drain, body.rev) = (news.drain, news.rev);
+    }
+    Ok(Reply::ok(&body).at(body.rev))
+}
+
+async fn beat(call: &Call, heartbeat: Heartbeat) -> Result<HeartbeatResponse, Failure> {
+    let outcome = call.submit_one(Command::Heartbeat(heartbeat)).await?;
+    let rev = outcome.rev;
+    let read = |response| present::heartbeat(response, rev);
+    accepted(outcome, SingleOrBatch::Batch("items"), read).map(|(body, _)| body)
+}
+
+pub(super) async fn complete(mut call: Call) -> Result<Reply, Failure> {
+    let AndClaim { request: complete, next } =
+        AndClaim::<CompleteRequest>::parse(&call.body_alone()?)?;
+    call.server.rate_limits.wait_to_add(&call.caller, complete.then.iter().collect()).await?;
+    let work_id = complete.work_id.clone();
+    let hints = complete.then.iter().map(JobHint::of).collect();
+    // With room for the claim.
+    let mut commands = Vec::with_capacity(2);
+    commands.push(call.complete(complete));
+    end(&call, work_id, commands, next, hints).await
+}
+
+/// Ends a job with the last of `commands`, and claims the worker's next job if the request has `next`.
+async fn end(
+    call: &Call,
+    work_id: JobId,
+    commands: Vec<Command>,
+    next: Option<Box<ClaimRequest>>,
+    hints: Vec<JobHint>,
+) -> Result<Reply, Failure> {
+    let failed = if let Some(Command::Fail(fail)) = commands.last() {
+        Some(fail.holding.clone())
+    } else {
+        None
+    };
+    let (mut outcomes, next) = match next {
+        None => (call.submit(commands).await?, None),
+        Some(next) => {
+            let (outcomes, next) =
+                claims::end_and_claim(call, commands, *next, ClaimKind::One).await?;
+            (outcomes, Some(next))
+        }
+    };
+    let mut answer = present::settled(work_id, outcomes.pop().expect("one outcome a command"))?;
+    call.attach_hints(hints.into_iter().zip(&mut answer.then).collect(), answer.rev).await;
+    if let Some(attempt) = failed.filter(|_| answer.status == Done::Retrying) {
+        let gave_up = |state: &State| state.gave_up_after(&attempt);
+        answer.last_attempt =
+            call.read_after_write(&mut Some(answer.rev), gave_up).await == Some(true);
+    }
+    let Some(mut next) = next else { return Ok(Reply::ok(&answer).at(answer.rev)) };
+    let rev = answer.rev.max(next.rev);
+    let body = AndNext { answer, next: next.work.pop() };
+    Ok(next.carried_by(Reply::ok(&body).at(rev)))
+}
+
+pub(super) async fn complete_batch(mut call: Call) -> Result<Reply, Failure> {
+    let AndClaim { request: batch, next } =
+        AndClaim::<CompleteBatchRequest<_>>::parse(&call.body_alone()?)?;
+    let then = batch.items.iter().flatten().flat_map(|item| &item.then).collect();
+    call.server.rate_limits.wait_to_add(&call.caller, then).await?;
+    let hints: Vec<Vec<_>> = batch
+        .items
+        .iter()
+        .map(|item| item.iter().flat_map(|it| &it.then).map(JobHint::of).collect())
+        .collect();
+
+    let mut commands = Vec::with_capacity(batch.items.len() + 1);
+    let mut items: Vec<Result<JobId, ApiError>> = Vec::with_capacity(batch.items.len());
+    for item in batch.items {
+        match item {
+            Ok(complete) => {
+                items.push(Ok(complete.work_id.clone()));
+                commands.push(call.complete(complete));
+            }
+            Err(error) => items.push(Err(error)),
+        }
+    }
+
+    let (outcomes, next) = match next {
+        None => (call.submit(commands).await?, None),
+        Some(next) => {
+            let ended = claims::end_and_claim(&call, commands, *next, ClaimKind::Batch).await?;
+            (ended.0, Some(ended.1))
+        }
+    };
+    let rev = call.rev_after(&outcomes).await?;
+    let mut outcomes = outcomes.into_iter();
+    let items = items.into_iter().enumerate().map(|(index, item)| match item {
+        Err(error) => Item::Refused(error),
+        Ok(work_id) => completed(work_id, outcomes.next().expect("one outcome a command"), index),
+    });
+    let mut answer = CompleteBatchResponse { items: items.collect(), rev };
+    let mut added = Vec::new();
+    for (hints, item) in hints.into_iter().zip(&mut answer.items) {
+        if let Item::Done(done) = item {
+            added.extend(hints.into_iter().zip(&mut done.then));
+        }
+    }
+    call.attach_hints(added, rev).await;
+    let Some(mut next) = next else { return Ok(Reply::ok(&answer).at(rev)) };
+    let rev = rev.max(next.rev);
+    let body = AndNext { answer, next: mem::take(&mut next.work) };
+    Ok(next.carried_by(Reply::ok(&body).at(rev)))
+}
+
+fn completed(work_id: JobId, outcome: Outcome, index: usize) -> Item<SettleResponse> {
+    match present::settled(work_id, outcome) {
+        Ok(body) => Item::Done(body),
+        Err(failure) => Item::Refused(failure.error.at("items", index)),
+    }
+}
+
+pub(super) async fn fail(mut call: Call) -> Result<Reply, Failure> {
+    let AndClaim { request: mut fail, next } = AndClaim::<FailRequest>::parse(&call.body_alone()?)?;
+    let forget = mem::take(&mut fail.forget);
+    let interrupted = fail.interrupted;
+    let work_id = fail.work_id.clone();
+    let holding = LeaseRef { job: work_id.clone(), token: fail.token };
+    let mut commands = pauses(&call, &holding, fail.pause_share_ms, fail.pause_queue_ms);
+    if let Some(min_ms) =
+        fail.min_backoff_ms.filter(|_| fail.retry_in_ms.is_none() && fail.retry != Some(false))
+    {
+        let backoff = |state: &State| state.backoff_at_least(&work_id, min_ms);
+        fail.retry_in_ms =
+            call.server.handle.read(Consistency::Linearizable, call.hold, backoff).await?.value;
+    }
+    let mut fail = command::fail(fail);
+    if interrupted && fail.retry == Retry::Backoff {
+        fail.retry = Retry::Interrupted;
+    }
+    let mark = (!forget.is_empty())
+        .then(|| Command::MarkAttempt(fail.holding.clone(), AttemptMark::Forget(forget)));
+    commands.extend(mark);
+    commands.push(Command::Fail(fail));
+    end(&call, work_id, commands, next, Vec::new()).await
+}
+
+pub(super) async fn release(mut call: Call) -> Result<Reply, Failure> {
+    let release = ReleaseRequest::parse(&call.body_alone()?)?;
+    let work_id = release.work_id.clone();
+    let holding = LeaseRef { job: work_id.clone(), token: release.token };
+    let mut commands = pauses(&call, &holding, release.pause_share_ms, release.pause_queue_ms);
+    commands.push(command::release(release).command());
+    end(&call, work_id, commands, None, Vec::new()).await
+}
+
+/// The commands for the pauses that a worker asks for. A cluster that can't pause a queue yet still takes the worker's report.
+fn pauses(
+    call: &Call,
+    holding: &LeaseRef,
+    share_ms: Option<u64>,
+    queue_ms: Option<u64>,
+) -> Vec<Command> {
+    let queue_ms = queue_ms.filter(|_| call.server.handle.has_log_version(Version::TENTH));
+    let share = command::pause_share(holding, share_ms);
+    share.into_iter().chain(command::pause_queue(holding, queue_ms)).collect()
+}

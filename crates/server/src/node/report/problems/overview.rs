@@ -1,0 +1,126 @@
+//! The summary at the top of the dashboard, `queue status` and `queue top`.
+
+use std::time::Duration;
+
+use state::{QueueName, WallMs};
+
+use super::{
+    ProblemStartTimes,
+    observations::Observations,
+    problem::{Problem, ProblemCode, in_order},
+    text::{count, short, span},
+    work,
+};
+use crate::node::{components::Node, peers::LeaderChangeCause};
+
+/// The state of the cluster in two lines, and all its problems.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Overview {
+    /// The headline of the first problem, or the words that there is none.
+    pub headline: String,
+    /// The voters and the leader.
+    pub summary: String,
+    /// All problems that this node knows, the most urgent first.
+    pub troubles: Vec<Problem>,
+    /// The headline in place of one queue's failed jobs, if other queues have some too.
+    all_failed: Option<String>,
+}
+
+impl Overview {
+    pub(in crate::node) fn of(node: &Node, onsets: &ProblemStartTimes) -> Self {
+        node.queues.maybe_check();
+        let seen = Observations::of(node, &onsets.history);
+        let troubles = onsets.troubles(&seen);
+        let failed = || seen.queues.iter().map(|it| it.1.failed).filter(|failed| *failed > 0);
+        let (jobs, queues) = (failed().sum::<u64>(), failed().count());
+        let all_failed =
+            (queues > 1).then(|| format!("{jobs} jobs of {queues} queues have failed"));
+        let summary = format!("{}. {}.", voters(&seen), leader(&seen));
+        Self { headline: without_problems(&seen), summary, troubles, all_failed }.with([], seen.now)
+    }
+
+    /// The problems with jobs, as if these were the only queues. The whole overview names only the worst few.
+    pub(in crate::node) fn problems_of_queues(
+        node: &Node,
+        onsets: &ProblemStartTimes,
+        is_wanted: impl Fn(&QueueName) -> bool,
+    ) -> Vec<Problem> {
+        let mut seen = Observations::of(node, &onsets.history);
+        seen.queues.retain(|(name, _)| is_wanted(name));
+        seen.failing.retain(|(name, _)| is_wanted(name));
+        seen.missing_tasks.retain(|(name, _)| is_wanted(name));
+        in_order(work::troubles(&seen), seen.now)
+    }
+
+    /// Adds problems that only the server around the node knows.
+    #[must_use]
+    pub fn with(mut self, more: impl IntoIterator<Item = Problem>, now: WallMs) -> Self {
+        self.troubles.extend(more);
+        let troubles = in_order(self.troubles, now);
+        let headline = troubles.first().map_or(self.headline, |first| {
+            let is_of_one_queue =
+                first.code == ProblemCode::DeadLetters && !first.subject.is_empty();
+            self.all_failed.as_ref().filter(|_| is_of_one_queue).unwrap_or(&first.headline).clone()
+        });
+        Self { headline, troubles, ..self }
+    }
+}
+
+/// A silent voter only becomes a problem after a while, so that a restart raises no alarm. Until then, not all is well either.
+fn without_problems(seen: &Observations) -> String {
+    let silent = seen.voters.iter().find(|voter| voter.is_silent);
+    silent.map_or("All is well".to_owned(), |voter| {
+        format!("Work goes on without {}", short(&voter.label))
+    })
+}
+
+fn voters(seen: &Observations) -> String {
+    let voters = count(seen.voters.len() as u64, "voter");
+    let alive = seen.voters.iter().filter(|voter| !voter.is_silent).count();
+    match seen.voters.len() {
+        0 => "No voters yet".to_owned(),
+        all if alive < all => format!("{alive} of {voters} alive"),
+        1 => format!("{voters}, alive"),
+        _ => format!("{voters}, all alive"),
+    }
+}
+
+fn leader(seen: &Observations) -> String {
+    let Some(leader) = &seen.leader else { return "There is no leader".to_owned() };
+    let name = short(leader);
+    let Some(change) = seen.changes.first().filter(|change| change.leader == *leader) else {
+        return format!("{name} leads");
+    };
+    let led = span(Duration::from_millis(seen.now.0.saturating_sub(change.at_ms).max(1_000)));
+    // The first leader that a node sees may have led long before the node started.
+    let is_older = change.cause == LeaderChangeCause::Start && *leader != seen.me.label;
+    format!("{name} has led for {}{led}", if is_older { "at least " } else { "" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::observations::tests::seen_by, *};
+    use crate::node::routing::LeaderChange;
+
+    #[test]
+    fn silent_voters_are_not_counted_as_alive() {
+        let mut seen = seen_by("n1", ["n1", "n2", "n3"]);
+        assert_eq!(voters(&seen), "3 voters, all alive");
+        assert_eq!(without_problems(&seen), "All is well");
+        seen.voters[2].is_silent = true;
+        assert_eq!(voters(&seen), "2 of 3 voters alive");
+        assert_eq!(without_problems(&seen), "Work goes on without n3");
+    }
+
+    #[test]
+    fn the_first_leader_may_have_led_for_longer() {
+        let said = |cause| {
+            let seen = seen_by("n1", ["n1", "n2", "n3"]);
+            let (leader, at_ms) = ("n2".to_owned(), seen.now.0 - 900_000);
+            let change = LeaderChange { term: 2, leader: leader.clone(), at_ms, gap_ms: 0, cause };
+            super::leader(&Observations { leader: Some(leader), changes: vec![change], ..seen })
+        };
+        assert_eq!(said(LeaderChangeCause::Crash), "n2 has led for 15 min");
+        assert_eq!(said(LeaderChangeCause::Start), "n2 has led for at least 15 min");
+    }
+}
