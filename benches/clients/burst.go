@@ -1,4 +1,4 @@
-// The load of `burst`.
+// The load of `burst_isolation.py`.
 //
 //	burst KIND RATE:SECONDS...   offers adds at fixed rates, however slowly they finish, and prints JSON each second
 //	burst workers=N              runs N workers, each with its own client, whose jobs never end

@@ -1,4 +1,4 @@
-"""The worker of `children kills`, with two slots for parents and children.
+"""The worker of `child_jobs.py kills`, with two slots for parents and children.
 
 It prints `parent ID` when a parent starts or resumes, and `child PARENT INDEX ID` when a child runs.
 """

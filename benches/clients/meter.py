@@ -1,4 +1,4 @@
-"""What `throughput` measures of each Python client, and how its programs say so: a line of JSON for each figure."""
+"""What `client_throughput.py` measures of each Python client, and how its programs say so: a line of JSON for each figure."""
 
 import asyncio
 import json

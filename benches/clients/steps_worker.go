@@ -1,4 +1,4 @@
-// The Go worker of `steps`. A payload is the number of steps. Build it from the client's folder.
+// The Go worker of `step_throughput.py`. A payload is the number of steps. Build it from the client's folder.
 package main
 
 import (

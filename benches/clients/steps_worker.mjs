@@ -1,4 +1,4 @@
-// The TypeScript worker of `steps`: steps_worker.mjs CLIENT. A payload is the number of steps.
+// The TypeScript worker of `step_throughput.py`: steps_worker.mjs CLIENT. A payload is the number of steps.
 
 const { Worker } = await import(process.argv[2]);
 

@@ -1,4 +1,4 @@
-"""The Python worker of `steps`: `steps_worker.py sync|async`. A payload is the number of steps."""
+"""The Python worker of `step_throughput.py`: `steps_worker.py sync|async`. A payload is the number of steps."""
 
 import sys
 

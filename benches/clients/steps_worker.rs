@@ -1,4 +1,4 @@
-//! The Rust worker of `steps`. A payload is the number of steps.
+//! The Rust worker of `step_throughput.py`. A payload is the number of steps.
 
 use std::error::Error;
 

@@ -1,5 +1,5 @@
 // A program with the Go client: ROLE …, with the roles, arguments and lines of `worker.py`. The role `load` measures as
-// `throughput` does for the other clients. Build it from the client's folder.
+// `client_throughput.py` does for the other clients. Build it from the client's folder.
 package main
 
 import (

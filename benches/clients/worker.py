@@ -1,4 +1,4 @@
-"""A program with the Python client, for `leader-kills` and `takeover`. `worker.mjs`, `worker.rs` and `worker.go` do the same.
+"""A program with the Python client, for the benchmarks in this folder. The other `worker.*` files do the same.
 
     worker.py KIND work QUEUE CONCURRENCY [LEASE]    prints `begun JOB ATTEMPT`, `ended JOB`; `told JOB WHY` when it is lost
     worker.py KIND add QUEUE SECONDS                 adds 80 jobs a second from eight callers; prints `added JOB`, `failed WHY`

@@ -1,5 +1,5 @@
 //! A program with the Rust client: ROLE …, with the roles, arguments and lines of `worker.py`. The roles `wait` and `load`
-//! measure as `throughput` does for the other clients.
+//! measure as `client_throughput.py` does for the other clients.
 
 #![expect(clippy::print_stdout, reason = "its output is what the scripts read")]
 

@@ -1,4 +1,4 @@
-// Measures one Go program on Quorate, River or Asynq, as `run` describes: compare SYSTEM ADDRESS.
+// Measures one Go program on Quorate, River or Asynq, as `throughput_comparison.sh` describes: compare SYSTEM ADDRESS.
 package main
 
 import (

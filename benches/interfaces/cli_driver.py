@@ -1,4 +1,4 @@
-"""The driver of the command line, which runs the program in `QUEUE_BIN`. `run.py` describes its arguments and its output."""
+"""The driver of the command line, which runs the program in `QUEUE_BIN`. `feature_times.py` describes its interface."""
 
 import json
 import os

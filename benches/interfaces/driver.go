@@ -1,4 +1,4 @@
-// The driver of the Go client. run.py describes its arguments and its output. Build it from the client's folder.
+// The driver of the Go client. feature_times.py describes its arguments and its output. Build it from the client's folder.
 package main
 
 import (

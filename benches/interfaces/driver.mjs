@@ -1,4 +1,4 @@
-// The driver of the TypeScript client. Its first argument is the client's module; `run.py` describes the others and the output.
+// The driver of the TypeScript client. Its first argument is the client's module; `feature_times.py` describes the others and the output.
 
 const [clientModule, action, name, countText, text] = process.argv.slice(2);
 const count = Number(countText);

@@ -1,4 +1,4 @@
-"""The driver of the Python client. `run.py` describes its arguments and its output."""
+"""The driver of the Python client. `feature_times.py` describes its arguments and its output."""
 
 import sys
 import time

@@ -1,6 +1,6 @@
-//! The driver of the Rust client. `run.py` describes its arguments and its output.
+//! The driver of the Rust client. `feature_times.py` describes its arguments and its output.
 
-#![expect(clippy::print_stdout, reason = "`run.py` reads its output")]
+#![expect(clippy::print_stdout, reason = "the benchmark reads its output")]
 
 use std::{
     collections::HashMap,

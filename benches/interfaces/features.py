@@ -1,4 +1,4 @@
-"""The features that `run.py` times: how each is prepared, timed and checked."""
+"""The features that `feature_times.py` times: how each is prepared, timed and checked."""
 
 import importlib
 import json

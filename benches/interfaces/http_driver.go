@@ -1,5 +1,5 @@
 // The driver of the HTTP API and the SQS API, with only the standard library.
-// Its first argument is "http" or "sqs"; run.py describes the others and the output.
+// Its first argument is "http" or "sqs"; feature_times.py describes the others and the output.
 package main
 
 import (

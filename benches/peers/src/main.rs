@@ -1,11 +1,11 @@
 //! Has RabbitMQ or NATS do what `queue bench` has `queue` do: jobs are added, claimed and completed, all at once, and
-//! what was added is then finished. `./run` beside this starts the servers.
+//! what was added is then finished. `throughput_comparison.sh` beside this starts the servers.
 //!
 //! Adds are confirmed, and nobody waits for an acknowledgement. Either each caller has a connection of its own and is handed
 //! one job at a time, or all share a few clients, which are handed as many jobs as they have callers. The clock stops when
 //! the server has nothing left.
 //!
-//! `./night` uses this program, too: see `night.rs`.
+//! `backlog_comparison.sh` uses this program, too: see `night.rs`.
 
 mod nats;
 mod night;
@@ -81,8 +81,8 @@ fn main() -> Result<()> {
             }
             [system, clients, callers, seconds] => load(system, clients, callers, seconds).await,
             _ => bail!(
-                "usage: peers rabbitmq|nats own|shared CALLERS SECONDS, with the servers of `./run` \
-                 up; `./night` shows the other uses"
+                "usage: peers rabbitmq|nats own|shared CALLERS SECONDS, with the servers of `throughput_comparison.sh` \
+                 up; `backlog_comparison.sh` shows the other uses"
             ),
         }
     })

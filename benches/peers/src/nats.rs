@@ -56,7 +56,7 @@ impl Nats {
         stream.create_consumer(config).await?;
         let cluster = stream.info().await?.cluster.as_ref();
         let leader = cluster.and_then(|cluster| cluster.leader.as_deref());
-        // `./run` calls them n1 to n3.
+        // `throughput_comparison.sh` calls them n1 to n3.
         let number =
             leader.and_then(|name| name.strip_prefix('n')).context("the stream has no leader")?;
         Ok(Self { server: format!("127.0.0.1:422{number}") })

@@ -1,4 +1,4 @@
-//! The clients of `./night`, which add a backlog, and small jobs meanwhile.
+//! The clients of `backlog_comparison.sh`, which add a backlog, and small jobs meanwhile.
 
 use std::{cell::Cell, rc::Rc, time::Duration};
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Compares the workflow steps per second of two versions, each given as a server's binary and the checkout with its clients.
 
-    benches/clients/steps OLD_QUEUE OLD_CHECKOUT NEW_QUEUE NEW_CHECKOUT [--rounds 5] [--only python,go] [--smoke]
+    benches/clients/step_throughput.py OLD_QUEUE OLD_CHECKOUT NEW_QUEUE NEW_CHECKOUT [--rounds 5] [--only python,go] [--smoke]
 
 One worker with 64 slots runs steps that do nothing, on a new cluster of three voters. The versions take turns, and alternate in going
 first. Prints the medians, and the median and range of the rounds' ratios of new to old.

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Times each feature through each interface that has it, with a small and a large input, and lists the widest gaps.
 
-    benches/interfaces/run.py QUEUE [--checkout FOLDER] [--features add,steps] [--interfaces http,go] [--smoke]
+    benches/interfaces/feature_times.py QUEUE [--checkout FOLDER] [--features add,steps] [--interfaces http,go] [--smoke]
 
 Each row gets a new open cluster of three voters on loopback, with default settings. The interfaces take turns on it, each with
 a queue of its own, and are used as their manuals show, with their defaults. A small input is timed three times, and its median

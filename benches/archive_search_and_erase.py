@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures searching and erasing in a large archive, on three voters. It requires Linux.
 
-    [QUEUE_BIN=PATH] benches/erase [JOBS… [100000 1000000]] [--rate 5000]
+    [QUEUE_BIN=PATH] benches/archive_search_and_erase.py [JOBS… [100000 1000000]] [--rate 5000]
 
 Each size gets its own cluster, which completes that many jobs of 100 shares and archives them after the shortest retention, five
 minutes. The clusters are filled at the same time, and measured in turn. Each row has a command's median time, the most memory that

@@ -2,7 +2,7 @@
 # CPU per job on three voters, without the archive and while it takes jobs as fast as they finish, as it does after a cluster's
 # first hour. Fails if the archive drops a job, or if the load or the archive misses the rate. Requires cc.
 #
-#   [RATE=10000] [MARGIN=5] benches/archive [SECONDS [10]]
+#   [RATE=10000] [MARGIN=5] benches/archive_cpu.sh [SECONDS [10]]
 set -euo pipefail
 rate=${RATE:-10000} seconds=${1:-10}
 # shellcheck source=benches/voters.sh

@@ -2,7 +2,7 @@
 # The CPU time that one server spends on an autoscaler's `GET /queues/NAME`, as the backlog grows. In the queue `shared`, every job
 # has its own share, and each share has a limit. The last column has a request that reads nothing, for comparison.
 #
-#   benches/demand [DEPTH…]     100000 1000000 by default
+#   benches/queue_stats_cpu.sh [DEPTH…]     100000 1000000 by default
 set -euo pipefail
 depths=("$@")
 [ "${#depths[@]}" != 0 ] || depths=(100000 1000000)

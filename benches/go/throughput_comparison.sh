@@ -2,7 +2,7 @@
 # The same Go program on Quorate, River and Asynq, in turns. Its worker has 256 slots and an empty handler. It measures the time
 # from an add to its handler, and then the jobs per second of 256 callers with single adds, and of 16 callers with batches of 100.
 #
-#   QUEUE=PATH benches/go/run [ROUNDS [3]]
+#   QUEUE=PATH benches/go/throughput_comparison.sh [ROUNDS [3]]
 #
 # River and Asynq poll as often as is reasonable. It requires Go, and installs PostgreSQL and Redis from conda-forge, with micromamba.
 set -euo pipefail

@@ -3,7 +3,7 @@
 # as a control. The miss passes only if the control misses that goal too, and this build's gap is at most 1.25 times the goal.
 # That limit is fixed, so it can't grow from release to release. Any other miss fails, such as a failed request.
 #
-#   HARNESS=PATH/jepsen-like QUEUE=PATH/queue [RELEASED=PATH/queue] benches/failover FOLDER [FLAG of `failover`]...
+#   HARNESS=PATH/jepsen-like QUEUE=PATH/queue [RELEASED=PATH/queue] benches/failover_time.sh FOLDER [FLAG of `failover`]...
 set -euo pipefail
 mkdir -p "$1"
 store=$(mktemp -d -p "$1") flags=("${@:2}") status=0

@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
 """The outbox on a closed cluster of three servers, and a PostgreSQL that fsyncs. Requires `clients/python[dev]`.
 
-benches/clients/outbox kills [TRANSACTIONS]   kills every part, and fails if a job is lost, repeated or out of order
-benches/clients/outbox latency                the time from a commit until a worker has the job, and the cost of idling
-benches/clients/outbox drain [ROWS…]          the time to relay a backlog, beside `queue add --file`
-benches/clients/outbox django                 the time of a request while the cluster is up, and while it is down
+benches/clients/outbox_relay.py kills [TRANSACTIONS]   kills every part, and fails if a job is lost, repeated or out of order
+benches/clients/outbox_relay.py latency                the time from a commit until a worker has the job, and the cost of idling
+benches/clients/outbox_relay.py drain [ROWS…]          the time to relay a backlog, beside `queue add --file`
+benches/clients/outbox_relay.py django                 the time of a request while the cluster is up, and while it is down
 """
 
 import itertools

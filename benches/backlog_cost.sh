@@ -3,7 +3,7 @@
 # what one caller waits for and what its jobs take, how long a killed voter takes until it is ready again, and how long
 # a new one until it has everything.
 #
-#   benches/depth [DEPTH…]     1000 10000 100000 1000000 unless told otherwise; 10000000 wants 20 GB of memory
+#   benches/backlog_cost.sh [DEPTH…]     1000 10000 100000 1000000 unless told otherwise; 10000000 wants 20 GB of memory
 set -euo pipefail
 depths=("$@")
 [ "${#depths[@]}" != 0 ] || depths=(1000 10000 100000 1000000)

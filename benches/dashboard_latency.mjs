@@ -1,7 +1,7 @@
 #!/usr/bin/env node
 // The dashboard beside a million jobs: how long its filtered lists take, and what ten open pages cost their server.
 //
-//   (cd dashboard && npm ci) && QUEUE_BIN=target/dist/queue benches/dashboard.mjs [JOBS [1000000]]
+//   (cd dashboard && npm ci) && QUEUE_BIN=target/dist/queue benches/dashboard_latency.mjs [JOBS [1000000]]
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";

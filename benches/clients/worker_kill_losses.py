@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Kills a worker again and again among short jobs with one attempt, and counts the jobs that ran twice, or failed unrun.
 
-    benches/clients/worker-kills [--kills 20] [--jobs 2000] [--places 4] [--clients python,python-async,typescript,rust,go] [--closed]
+    benches/clients/worker_kill_losses.py [--kills 20] [--jobs 2000] [--places 4] [--clients python,python-async,typescript,rust,go] [--closed]
 
 Three voters, and one worker at a time. It gets `kill -9` at even steps, and another starts. Each client has two rows:
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs the shop of `examples/django` through bursts, bad deploys, kills and drains, and judges it only by its own tables.
 
-    benches/clients/shop [--orders 1000] [--seed N] [--without outbox|path-rule]
+    benches/clients/django_shop_faults.py [--orders 1000] [--seed N] [--without outbox|path-rule]
 
 Every committed order must be charged once, approved, and then shipped, or refunded if the carrier declined. A bad deploy may refund an
 order that it finds before its approval. The cluster is closed and has host names. With `--without`, the shop lacks that feature, and

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Checks and measures child jobs and batches on a closed cluster of three voters. Exits with 1 if a check fails.
 
-    benches/clients/children kills [--parents 100] [--children 100] [--worker-kills 20] [--leader-kills 5]
-    benches/clients/children batches [--items 100000] [--cancel]
+    benches/clients/child_jobs.py kills [--parents 100] [--children 100] [--worker-kills 20] [--leader-kills 5]
+    benches/clients/child_jobs.py batches [--items 100000] [--cancel]
 
 `kills` runs all parents and their children on one Python worker with two slots. Every parent must get its results in order,
 every child must be added once, and jobs must be unfinished after every kill.

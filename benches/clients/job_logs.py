@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Checks and measures the output of jobs, on three voters. It requires `seq` and `perl`.
 
-    benches/clients/logs kills | latency [--rounds 3] | commands --released PATH/queue [--rounds 3]
+    benches/clients/job_logs.py kills | latency [--rounds 3] | commands --released PATH/queue [--rounds 3]
 
 `kills`: on a closed cluster, a job prints 100,000 numbered lines over a minute, while its worker and two leaders are killed.
 Exits with 1 if `queue logs -f`, or `queue logs` with one server down, repeats a line or misses more than the killed worker's

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # What this machine allows at best: writes that are synced one by one, and requests over HTTP that ask for nothing.
 #
-#   benches/limits      needs wrk and fio, Debian packages, and installs them when they are missing
+#   benches/fsync_and_http_baseline.sh      needs wrk and fio, Debian packages, and installs them when they are missing
 set -euo pipefail
 command -v wrk >/dev/null && command -v fio >/dev/null || { apt-get update -q && apt-get install -qy --no-install-recommends wrk fio; } >&2
 . "$(dirname "$0")/voters.sh"

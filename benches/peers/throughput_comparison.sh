@@ -4,7 +4,7 @@
 # second that are added, claimed and completed: with a connection for each caller, and with clients that the callers share.
 # All callers connect to the leader, except in the row `queue_spread`, where they are spread over the three servers.
 #
-#   [NATS_SERVER=PATH] benches/peers/run [REPEATS [3]] [CALLERS [256]] [SECONDS [10]] [FLAG of `queue bench`]...
+#   [NATS_SERVER=PATH] benches/peers/throughput_comparison.sh [REPEATS [3]] [CALLERS [256]] [SECONDS [10]] [FLAG of `queue bench`]...
 #
 # It installs RabbitMQ from conda-forge, with micromamba, and requires `nats-server` 2.10 or newer. All servers use loopback.
 set -euo pipefail

@@ -2,7 +2,7 @@
 # More than three voters can do: 400 callers add by the hundred without pause. Beside them, a few callers add and complete 20 jobs a
 # second. Prints how long those wait, in µs, how many jobs a second the 400 have added, and which requests of both were refused.
 #
-#   benches/overload
+#   benches/overload_latency.sh
 set -euo pipefail
 # shellcheck source=benches/voters.sh
 . "$(dirname "$0")/voters.sh"

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """How long a job waits for another worker when its own is killed, and how long until a function hears of a cancel.
 
-    benches/clients/takeover [--times 20] [--lease SECONDS] [--clients python,python-async,typescript,rust,queue-worker]
+    benches/clients/retry_and_cancel_latency.py [--times 20] [--lease SECONDS] [--clients python,python-async,typescript,rust,queue-worker]
 
 Three voters, and two worker processes of a client or of `queue worker`. Takeover: from `kill -9` of the worker that has a job until
 the function of the other one begins with it. Cancel: from the call that cancels a job until its function knows. Without --lease,

@@ -3,7 +3,7 @@
 # time, of which one refuses 50 connections a second: the strangers need this machine's processor, too, and so they take it from both.
 # Prints medians.
 #
-#   benches/encryption [ROUNDS [5]] [SECONDS [5]]
+#   benches/encryption_cost.sh [ROUNDS [5]] [SECONDS [5]]
 set -euo pipefail
 rounds=${1:-5} seconds=${2:-5}
 . "$(dirname "$0")/voters.sh"

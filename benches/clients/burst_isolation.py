@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """What load does to the other callers of a closed cluster. Each part prints its result, and exits with 1 if that is wrong.
 
-    benches/clients/burst adds go=4|pool|once USUAL BURST [--cores 0.1] [--source 127.0.0.2] [--single]
-    benches/clients/burst reconnect WORKERS pause|kill [--cores 0]
-    benches/clients/burst refusals
+    benches/clients/burst_isolation.py adds go=4|pool|once USUAL BURST [--cores 0.1] [--source 127.0.0.2] [--single]
+    benches/clients/burst_isolation.py reconnect WORKERS pause|kill [--cores 0]
+    benches/clients/burst_isolation.py refusals
 
 adds: USUAL adds a second arrive for 4 s, BURST for 8 s, and USUAL again for 16 s, from another address than the workers.
 Meanwhile one worker runs short jobs, and others hold long ones. One of those is killed during the burst.

@@ -2,7 +2,7 @@
 # A night in a minute: what a backlog costs three nodes of `queue`, and afterwards three nodes of RabbitMQ (a quorum queue).
 # Nobody claims the jobs. During the fill, a client adds small jobs to another queue: one after the other, at most 50 a second.
 #
-#   benches/peers/night [JOBS_OF_100_KB [20000]] [JOBS_OF_2_KB [1000000]]
+#   benches/peers/backlog_comparison.sh [JOBS_OF_100_KB [20000]] [JOBS_OF_2_KB [1000000]]
 #
 # `queue` gets requests of up to 256 KiB, as its clients send them. Each backlog, unless it has 0 jobs, has new servers and a row:
 #   memory     the most anonymous memory of a node during the fill

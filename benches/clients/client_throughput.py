@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """The clients of this checkout beside the released ones, and beside Celery, RQ and BullMQ: jobs a second, added and worked on.
 
-    benches/clients/throughput [--rounds 3] [--released REVISION,…] [--only python|typescript|compiled] [--no-others]
+    benches/clients/client_throughput.py [--rounds 3] [--released REVISION,…] [--only python|typescript|compiled] [--no-others]
 
 One process of each warms up: Python for 3 s, Node with 5,000 adds.
 It adds jobs of 128 bytes for a second, one or 64 at a time, then many with one call. Then it works

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Kills the leader again and again while every client adds jobs and works on them, and checks that no client suffers.
 
-    benches/clients/leader-kills [--kills 20] [--clients python,python-async,typescript,rust,go] [--closed]
+    benches/clients/leader_kill_recovery.py [--kills 20] [--clients python,python-async,typescript,rust,go] [--closed]
 
 Three voters. Each client has 50 workers: five processes that work on ten jobs at a time, half a second each. Another process
 adds 80 jobs a second. The leader gets `kill -9` and starts again a second later. Exits with 1 unless all of this holds:

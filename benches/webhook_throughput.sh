@@ -3,7 +3,7 @@
 # second, and the attempts that it costs when the receiver is killed under load and stays down. Each job has one attempt, so a
 # counted attempt is a failed job. Needs `pip install fastapi 'uvicorn[standard]' standardwebhooks`; PYTHON names that Python.
 #
-#   benches/post [JOBS [50000]] [SECONDS DOWN [60]]
+#   benches/webhook_throughput.sh [JOBS [50000]] [SECONDS DOWN [60]]
 set -euo pipefail
 jobs=${1:-50000} down=${2:-60} slots=64
 . "$(dirname "$0")/voters.sh"

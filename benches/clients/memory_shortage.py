@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs parents on one server with little memory, and checks that it drains. Exits with 1 if a case fails.
 
-    benches/clients/shortage [--parents 300] [--memory-mb 64] [--cases same,second,results]
+    benches/clients/memory_shortage.py [--parents 300] [--memory-mb 64] [--cases same,second,results]
 
 One Python worker with two slots runs all parents and children.
 

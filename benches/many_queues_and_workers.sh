@@ -2,7 +2,7 @@
 # What many queues, leases, workers and waiting claims cost: three voters on this machine, and what one caller waits for
 # beside each of these.
 #
-#   benches/crowd
+#   benches/many_queues_and_workers.sh
 set -euo pipefail
 . "$(dirname "$0")/voters.sh"
 ulimit -n "$(ulimit -Hn)"

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Measures the SQS API on a closed cluster of three voters.
 
-    benches/clients/sqs kills [--kills 20]           needs boto3 and haproxy
-    benches/clients/sqs throughput [--seconds 10] [--callers 32] [--rounds 3]
+    benches/clients/sqs_api.py kills [--kills 20]           needs boto3 and haproxy
+    benches/clients/sqs_api.py throughput [--seconds 10] [--callers 32] [--rounds 3]
 
 `kills`: stock boto3, behind HAProxy as docs/sqs.md sets it up, sends, receives and deletes while the leader is killed again and
 again. Exits with 1 if a call fails, or a message is lost or added twice.

@@ -2,7 +2,7 @@
 # Where the time goes, as pictures: a flame graph of the leader, of a follower and of the load itself, while 256 callers add
 # jobs and 256 claim and complete them. Writes target/flames/*.svg.
 #
-#   benches/flames [SECONDS [5]]
+#   benches/flame_graphs.sh [SECONDS [5]]
 #
 # Needs perf (Debian package linux-perf) and `cargo install inferno`.
 set -euo pipefail
