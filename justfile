@@ -38,7 +38,7 @@ package target="":
 
 # The figures of docs/performance.md, or some parts of them. Needs a quiet machine for over an hour.
 figures *parts:
-    benches/figures {{parts}}
+    benches/performance_report.sh {{parts}}
 
 # One simulated minute of voters in trouble, from a seed.
 sim seed:
